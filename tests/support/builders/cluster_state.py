@@ -3,6 +3,10 @@
 Each builder has defaults, so a test specifies only the values that matter to it. The
 cluster is always etcd01 to etcd03 at 192.0.2.11 to 192.0.2.13, and etcd01 is the
 leader.
+
+The members differ in their directories and ports (``LAYOUTS``), and the builders
+default to etcd02. A test therefore fails if the code uses the first member's value, or
+the default, in place of a member's own. etcd01 has the default layout.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -11,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from etcdops import paths
-from etcdops.config.settings import Config
+from etcdops.config.settings import Config, MemberDefaults
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, EndpointStatus, View
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd.runtime import MANAGED_UNIT
@@ -39,6 +43,21 @@ TOKEN = "etcd-cluster-20260820T120000Z-0a1b2c3d"
 CLUSTER_ID = 0xC1
 ACTIVE = UnitFact("active", "enabled", paths.UNIT, pid=700)
 ROOM = {paths.DATA_DIR: 8 << 30, paths.RELEASES: 8 << 30}
+# The keys of config.yaml that each member overrides.
+LAYOUTS: dict[str, dict[str, Any]] = {
+    "etcd02": {
+        "client_port": 2479,
+        "peer_port": 2480,
+        "data_dir": "/srv/data2",
+        "wal_dir": "/mnt/wal2",
+    },
+    "etcd03": {
+        "client_port": 2579,
+        "peer_port": 2580,
+        "data_dir": "/srv/data3",
+        "wal_dir": "/mnt/wal3",
+    },
+}
 
 
 def address(name: str) -> str:
@@ -49,36 +68,53 @@ def number(name: str) -> int:
     return int(name.removeprefix("etcd"))
 
 
+def layout(name: str) -> MemberDefaults:
+    """Return the ports and directories that ``name`` has in ``config()``."""
+    return MemberDefaults(**LAYOUTS.get(name, {}))
+
+
+def peer_url(name: str, scheme: str = "https", host: str = "") -> str:
+    """Return a member's peer URL, optionally with ``host`` in place of its address."""
+    return f"{scheme}://{host or address(name)}:{layout(name).peer_port}"
+
+
+def client_url(name: str, scheme: str = "https", host: str = "") -> str:
+    return f"{scheme}://{host or address(name)}:{layout(name).client_port}"
+
+
 def config(
     version: str = VERSION,
     members: tuple[Any, ...] = NAMES,
     *,
     release: Any = (),
+    uniform: bool = False,
     **cluster: Any,
 ) -> Config:
     """Return a configuration for the test cluster.
 
     ``members`` holds names, or mappings as in config.yaml. Other keyword arguments
-    become keys of the ``cluster`` section.
+    become keys of the ``cluster`` section, and no member overrides those by default.
+    With ``uniform``, ``LAYOUTS`` does not apply at all.
     """
+
+    def entry(member: Any) -> dict[str, Any]:
+        if not isinstance(member, dict):
+            member = {"name": member, "address": address(member)}
+        own = {} if uniform else LAYOUTS.get(member["name"], {})
+        return {key: own[key] for key in own if key not in cluster} | member
+
     return Config.model_validate(
         {
             "cluster": {"name": "etcd-cluster", "version": version, **cluster},
-            "members": [
-                (
-                    member
-                    if isinstance(member, dict)
-                    else {"name": member, "address": address(member)}
-                )
-                for member in members
-            ],
+            "members": [entry(member) for member in members],
             "release": dict(release),
         }
     )
 
 
-def fresh(name: str = "etcd01", **known: Any) -> HostFacts:
+def fresh(name: str = "etcd02", **known: Any) -> HostFacts:
     """Return the facts of an untouched host, with fields overridden by ``known``."""
+    wal_dir = layout(name).wal_dir
     facts = HostFacts(
         name=name,
         machine="x86_64",
@@ -106,7 +142,7 @@ def fresh(name: str = "etcd01", **known: Any) -> HostFacts:
         revocation_list=b"",
         misplaced_data="",
         mount_obstacle="",
-        free_space=ROOM,
+        free_space=ROOM | ({wal_dir: 8 << 30} if wal_dir else {}),
         read_only={},
         wants_reboot="",
         missing_programs=(),
@@ -138,7 +174,7 @@ def with_restores(
     )
 
 
-def prepared(name: str = "etcd01", **known: Any) -> HostFacts:
+def prepared(name: str = "etcd02", **known: Any) -> HostFacts:
     """Return the facts of a host that is ready to start etcd for the first time."""
     conf = {"ETCD_INITIAL_CLUSTER_TOKEN": TOKEN, "ETCD_INITIAL_CLUSTER_STATE": "new"}
     unit = UnitFact(enabled="enabled", fragment=paths.UNIT)
@@ -149,12 +185,14 @@ def prepared(name: str = "etcd01", **known: Any) -> HostFacts:
             "conf": conf,
             "releases": {VERSION: "aa"},
             "unit": unit,
+            "data_path": layout(name).data_dir,
+            "wal_path": layout(name).wal_dir,
             **known,
         },
     )
 
 
-def cut_short(name: str = "etcd01", **known: Any) -> HostFacts:
+def cut_short(name: str = "etcd02", **known: Any) -> HostFacts:
     """Return the facts of a member that stopped before the cluster first formed.
 
     The member has data but no identity.
@@ -162,11 +200,12 @@ def cut_short(name: str = "etcd01", **known: Any) -> HostFacts:
     return prepared(name, **{"data": "wal", **known})
 
 
-def serving(name: str = "etcd01", **known: Any) -> HostFacts:
+def serving(name: str = "etcd02", **known: Any) -> HostFacts:
     """Return the facts of a healthy, running member that etcdops deployed."""
+    ports = layout(name).client_port, layout(name).peer_port, paths.METRICS_PORT
     running = {
         "ETCD_LISTEN_CLIENT_URLS": (
-            f"https://{address(name)}:2379,https://127.0.0.1:2379"
+            f"{client_url(name)},{client_url(name, host='127.0.0.1')}"
         ),
         "ETCDOPS_STARTED_WITH": "0",
     }
@@ -181,9 +220,7 @@ def serving(name: str = "etcd01", **known: Any) -> HostFacts:
             "unit": ACTIVE,
             "running": running,
             "executable": f"{paths.RELEASES}/{VERSION}/etcd",
-            "listeners": tuple(
-                Listener(port, ACTIVE.pid, "etcd") for port in (2379, 2380, 2381)
-            ),
+            "listeners": tuple(Listener(port, ACTIVE.pid, "etcd") for port in ports),
             "view": view(name),
             "next_start": RestartState(has_seen_files=True),
             **known,
@@ -245,7 +282,7 @@ def identity(name: str) -> dict[str, Any]:
 
 
 def status(
-    name: str = "etcd01", *, leader: str = "etcd01", **known: Any
+    name: str = "etcd02", *, leader: str = "etcd01", **known: Any
 ) -> EndpointStatus:
     """Return a member's endpoint status; an empty ``leader`` means it has none."""
     usual = EndpointStatus(
@@ -267,7 +304,7 @@ def status(
 
 def member(name: str, **known: Any) -> ClusterMember:
     """Return an entry of the member list."""
-    peer, client = (f"https://{address(name)}:{port}" for port in (2380, 2379))
+    peer, client = peer_url(name), client_url(name)
     return replace(
         ClusterMember(number(name), name, (peer,), (client,), learner=False), **known
     )
@@ -278,7 +315,7 @@ def unstarted(name: str, **known: Any) -> ClusterMember:
     return replace(member(name, **known), name="", client_urls=())
 
 
-def view(name: str = "etcd01", **known: Any) -> View:
+def view(name: str = "etcd02", **known: Any) -> View:
     """Return the view of a healthy member."""
     return replace(
         View(True, 2.0, status(name), tuple(member(peer) for peer in NAMES)), **known

@@ -81,7 +81,10 @@ def resolve(
 
 
 def listing(*entries: Any, **known: Any) -> HostFacts:
-    return serving(view=replace(view(), members=(member("etcd01"), *entries), **known))
+    return serving(
+        "etcd01",
+        view=replace(view("etcd01"), members=(member("etcd01"), *entries), **known),
+    )
 
 
 @pytest.mark.parametrize("word", [ID, f"0{ID}"])

@@ -132,13 +132,17 @@ def test_members_that_move_to_new_hosts_leave_the_old_addresses_behind(tmp_path)
 def test_name_from_a_manual_edit_is_checked(name, known, listed_at, is_refused):
     edited = config(members=("etcd01", {"name": name, "address": D}))
     facts = {
-        name: replace(fresh(), name=name, **{"addresses": frozenset({D}), **known})
+        name: replace(
+            fresh("etcd01"), name=name, **{"addresses": frozenset({D}), **known}
+        )
     }
     if listed_at:
         listed = replace(
             member("etcd02"), name=name, peer_urls=(f"https://{listed_at}:2380",)
         )
-        facts["etcd01"] = serving(view=view(members=(member("etcd01"), listed)))
+        facts["etcd01"] = serving(
+            "etcd01", view=view("etcd01", members=(member("etcd01"), listed))
+        )
     assert len([*named_after_other_host(edited, facts)]) == is_refused
 
 
@@ -176,7 +180,7 @@ def test_name_is_required_if_there_is_no_pattern_to_continue(names, address):
 
 def test_only_a_restore_accepts_the_name_of_a_lost_host():
     moved = config(members=({"name": C, "address": D},))
-    facts = HostResults({C: replace(fresh(), name=C, addresses=frozenset({D}))})
+    facts = HostResults({C: replace(fresh("etcd01"), name=C, addresses=frozenset({D}))})
     kind = "name-of-other-host"
     assert kind in {reason.kind for reason in preflight.for_deploy(moved, facts)}
     assert kind not in {reason.kind for reason in preflight.for_restore(moved, facts)}

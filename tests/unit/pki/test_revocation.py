@@ -91,11 +91,13 @@ def wanted(store: Keystore, facts: HostFacts, **cluster: Any) -> bytes | None:
 
 
 def test_new_member_starts_with_an_empty_crl(store: Keystore) -> None:
-    assert wanted(store, fresh()) == revocation.empty()
+    assert wanted(store, fresh("etcd01")) == revocation.empty()
     assert revocation.parse(revocation.empty(), "x") == frozenset()
-    with_list = serving(conf={"ETCD_CLIENT_CRL_FILE": paths.REVOKED})
+    with_list = serving("etcd01", conf={"ETCD_CLIENT_CRL_FILE": paths.REVOKED})
     assert wanted(store, with_list) == revocation.empty()
-    assert wanted(store, fresh(), settings={"client-crl-file": "/my.crl"}) is None
+    assert (
+        wanted(store, fresh("etcd01"), settings={"client-crl-file": "/my.crl"}) is None
+    )
 
 
 @pytest.mark.parametrize("crl", [paths.REVOKED, "/my.crl"])
@@ -103,7 +105,9 @@ def test_our_crl_stays_if_only_the_running_process_has_it(
     store: Keystore, crl: str
 ) -> None:
     """disable-tls can be interrupted between writing etcd.conf and the restart."""
-    facts = serving(conf={}, running=dict.fromkeys(desired.REVOCATION_SETTINGS, crl))
+    facts = serving(
+        "etcd01", conf={}, running=dict.fromkeys(desired.REVOCATION_SETTINGS, crl)
+    )
     want = desired.DesiredHost(
         config(), MEMBER, facts, TOKEN, store.member_files(MEMBER, NOW)
     )
@@ -115,10 +119,10 @@ def test_existing_members_get_a_crl_at_the_first_revocation(
     store: Keystore,
 ) -> None:
     """Until then the hosts' files stay unchanged, so no member has to restart."""
-    assert wanted(store, serving()) is None
+    assert wanted(store, serving("etcd01")) is None
     listed = revocation.build_crl({1}, NOW)
     (store.directory / "revoked.crl").write_bytes(listed)
-    assert wanted(store, serving()) == wanted(store, fresh()) == listed
+    assert wanted(store, serving("etcd01")) == wanted(store, fresh("etcd01")) == listed
 
 
 def test_member_gets_a_crl_when_it_starts_to_use_tls(store: Keystore) -> None:
@@ -141,12 +145,17 @@ def test_peer_port_gets_the_crl_once_a_member_is_revoked(
         return b"ETCD_PEER_CRL_FILE" in desired.etcd_conf(want)
 
     old, new = (
-        serving(conf=running),
+        serving("etcd01", conf=running),
         serving(
-            conf={**running, "ETCD_PEER_CRL_FILE": paths.REVOKED, SETTING_NAME: "x"}
+            "etcd01",
+            conf={**running, "ETCD_PEER_CRL_FILE": paths.REVOKED, SETTING_NAME: "x"},
         ),
     )
-    assert (has_list(fresh()), has_list(old), has_list(new)) == (True, False, True)
+    assert (has_list(fresh("etcd01")), has_list(old), has_list(new)) == (
+        True,
+        False,
+        True,
+    )
     # An application's certificate, which the peer port rejects anyway.
     revocation.add(store.directory, {1}, NOW, for_members=False)
     assert not has_list(old)
@@ -175,7 +184,7 @@ ONE, TWO = revocation.build_crl({1}, NOW), revocation.build_crl({1, 2}, NOW)
 def test_crl_that_would_undo_a_revocation_is_refused(
     on_host: bytes, here: bytes | None, refused: bool
 ) -> None:
-    reasons = list(revocation_list_lost(fresh(revocation_list=on_host), here))
+    reasons = list(revocation_list_lost(fresh("etcd01", revocation_list=on_host), here))
     assert ["lists revoked certificates" in str(reason) for reason in reasons] == [
         True
     ] * refused

@@ -72,6 +72,6 @@ def test_restore_is_the_cause_unless_pods_were_restarted(
 def test_status_reports_interrupted_restore_on_a_live_member(
     fact: str, said: str
 ) -> None:
-    views = {"etcd01": view(restore=parse(fact)), "etcd02": view("etcd02")}
+    views = {"etcd01": view("etcd01", restore=parse(fact)), "etcd02": view("etcd02")}
     (reason,) = verdict._unfinished_restores(views)
     assert str(reason).startswith(f"etcd01: {said}")

@@ -24,14 +24,15 @@ from tests.support.builders.cluster_state import (
 def restored(name: str, revision: int = 41) -> View:
     """Return a member's view after `etcdutl snapshot restore` without flags."""
     own = replace(
-        status(cluster_id=0xCD, member_id=0x8E, revision=revision), leader=0x8E
+        status("etcd01", cluster_id=0xCD, member_id=0x8E, revision=revision),
+        leader=0x8E,
     )
     listed = member(name, id=0x8E, peer_urls=("http://localhost:2380",))
-    return view(status=own, members=(listed,))
+    return view("etcd01", status=own, members=(listed,))
 
 
 def leading(name: str, term: int, **known: Any) -> View:
-    return view(status=status(name, leader=name, term=term), **known)
+    return view("etcd01", status=status(name, leader=name, term=term), **known)
 
 
 def forced(name: str, term: int) -> View:
@@ -42,22 +43,29 @@ LEFT_ALONE = View(False, status=status("etcd03", leader=""))
 TWO = (member("etcd01"), member("etcd02"))
 CASES = {
     "healthy": ([*map(view, NAMES)], 1),
-    "election": ([view(), leading("etcd02", 3), LEFT_ALONE], 1),
+    "election": ([view("etcd01"), leading("etcd02", 3), LEFT_ALONE], 1),
     "election, no list": (
-        [view(), leading("etcd02", 3, members=None), view("etcd03")],
+        [view("etcd01"), leading("etcd02", 3, members=None), view("etcd03")],
         1,
     ),
-    "new member": ([view(), view("etcd02", members=TWO), view("etcd03")], 1),
-    "one host twice": ([view(), view(), view("etcd03")], 1),
+    "new member": ([view("etcd01"), view("etcd02", members=TWO), view("etcd03")], 1),
+    "one host twice": ([view("etcd01"), view("etcd01"), view("etcd03")], 1),
     "former leader without a quorum": (
-        [view(), leading("etcd02", 1, members=TWO[1:], healthy=False), view("etcd03")],
+        [
+            view("etcd01"),
+            leading("etcd02", 1, members=TWO[1:], healthy=False),
+            view("etcd03"),
+        ],
         1,
     ),
-    "one forced": ([view(), view("etcd02"), forced("etcd03", 3)], 2),
+    "one forced": ([view("etcd01"), view("etcd02"), forced("etcd03", 3)], 2),
     "all restored": ([*map(restored, NAMES)], 3),
     "one restored": ([restored("etcd01"), view("etcd02"), view("etcd03")], 2),
     "two forced": ([forced("etcd01", 3), forced("etcd02", 4), LEFT_ALONE], 3),
-    "two leaders in a term": ([view(), leading("etcd02", 2), view("etcd03")], 2),
+    "two leaders in a term": (
+        [view("etcd01"), leading("etcd02", 2), view("etcd03")],
+        2,
+    ),
 }
 
 

@@ -78,7 +78,9 @@ def test_store_outage_does_not_cause_fallback_to_an_older_backup(
 WHOLE = snapshots.content("3.6.16")  # revision 36
 COMPACTED = snapshots.info().compact_revision
 RUNNING = {
-    "etcd01": cluster_state.view(status=cluster_state.status(cluster_id=int(ID, 16)))
+    "etcd01": cluster_state.view(
+        "etcd01", status=cluster_state.status("etcd01", cluster_id=int(ID, 16))
+    )
 }
 
 

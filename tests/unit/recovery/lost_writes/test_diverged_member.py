@@ -76,19 +76,19 @@ def diverged(cluster: FakeCluster) -> FakeCluster:
         ({"etcd02": Unreachable("no route")}, 2),
         ({"etcd03": view("etcd03", healthy=False)}, 2),
         ({"etcd03": view("etcd03", status=None)}, 2),
-        ({"etcd03": view(status=status("etcd03", leader="etcd03"))}, 2),
+        ({"etcd03": view("etcd01", status=status("etcd03", leader="etcd03"))}, 2),
         (
             {
                 "etcd02": silent(),
-                "etcd03": view(status=status("etcd03", leader="etcd02")),
+                "etcd03": view("etcd01", status=status("etcd03", leader="etcd02")),
             },
             2,
         ),
         ({"etcd03": view("etcd03")}, 0),
         ({"etcd03": silent(waits_for_disk=True)}, 0),
         ({"etcd03": Unreachable("no route")}, 0),
-        ({"etcd01": view(healthy=False)}, 0),
-        ({"etcd01": view(status=status(cluster_id=7))}, 0),
+        ({"etcd01": view("etcd01", healthy=False)}, 0),
+        ({"etcd01": view("etcd01", status=status("etcd01", cluster_id=7))}, 0),
     ],
 )
 def test_wal_is_compared_with_serving_members_that_it_does_not_follow(
@@ -179,7 +179,7 @@ def test_former_members_are_those_that_the_others_do_not_list(
 ) -> None:
     members = tuple(map(member, listed))
     diverged.views = {name: view(name, members=members) for name in NAMES[:2]}
-    diverged.views["etcd03"] = view(status=status("etcd03", leader="etcd03"))
+    diverged.views["etcd03"] = view("etcd01", status=status("etcd03", leader="etcd03"))
     diverged.fetch_errors["etcd03"] = error
     views = query_members(diverged.run, NAMES[::-1] if error else NAMES, also=[WALS])
     reasons = diverged_member.find_in_former_members(diverged.run, views)
@@ -195,7 +195,7 @@ def test_data_is_from_an_older_cluster_if_no_serving_member_has_its_id(
     cluster: FakeCluster, wal_id: int, has_quorum: bool, expected: bool
 ) -> None:
     cluster.views = {name: view(name, healthy=has_quorum) for name in NAMES}
-    cluster.views["etcd03"] = view(status=status("etcd03", cluster_id=wal_id))
+    cluster.views["etcd03"] = view("etcd01", status=status("etcd03", cluster_id=wal_id))
     if wal_id:
         cluster.add_wal("etcd03", [], cluster=wal_id)
     views = query_members(cluster.run, also=[WALS])
@@ -206,7 +206,7 @@ def test_find_counts_the_writes_that_only_the_member_has(fake_hosts: FakeHosts) 
     write(fake_hosts["etcd01"], OTHERS)
     write(fake_hosts["etcd02"], committed(1, 9))
     run = fake_hosts.run()
-    leader = view()
+    leader = view("etcd01")
     answers = {"etcd01": leader, "etcd02": silent()}
 
     def with_log(host: Host) -> object:

@@ -103,7 +103,11 @@ SAME = [(100, 500)] * 3
         (at((100, 500), (90, 480), (95, 495)), [backup(98)]),
         # The revisions of unreachable members are unknown.
         (
-            {"etcd01": asked(View(status=status(revision=5), healthy=False), *PROBES)},
+            {
+                "etcd01": asked(
+                    View(status=status("etcd01", revision=5), healthy=False), *PROBES
+                )
+            },
             [backup(100)],
         ),
     ],
@@ -173,8 +177,8 @@ def test_member_is_ahead_if_it_has_more_revisions_than_entries(positions, ahead)
 
 
 def test_member_of_another_cluster_is_not_ahead() -> None:
-    other = view(status=status(cluster_id=7, revision=900))
-    assert members_ahead({"etcd01": view(), "etcd02": other}) == {}
+    other = view("etcd01", status=status("etcd01", cluster_id=7, revision=900))
+    assert members_ahead({"etcd01": view("etcd01"), "etcd02": other}) == {}
 
 
 @pytest.mark.parametrize(
@@ -265,7 +269,10 @@ def test_scheduled_backup_is_evidence(cluster: FakeCluster) -> None:
 
 @pytest.mark.parametrize(
     ("others", "reads"),
-    [(view(), [("etcd03", rollback.QUICK_SECONDS)]), (view(healthy=False), [])],
+    [
+        (view("etcd01"), [("etcd03", rollback.QUICK_SECONDS)]),
+        (view("etcd01", healthy=False), []),
+    ],
 )
 def test_stopped_member_is_read_briefly_and_only_with_a_quorum(cluster, others, reads):
     cluster.views = {"etcd01": others, "etcd02": others, "etcd03": silent()}

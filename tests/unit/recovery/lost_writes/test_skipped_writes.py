@@ -65,8 +65,10 @@ def keep_writing(monkeypatch: pytest.MonkeyPatch, *gaps: int) -> None:
     def query(host, *_):
         written = next(writes)
         missing = next(remaining, 0) if host.name == "etcd02" else 0
-        applied, revision = status().applied + written, 41 + written - missing
-        return view(status=status(host.name, applied=applied, revision=revision))
+        applied, revision = status("etcd01").applied + written, 41 + written - missing
+        return view(
+            "etcd01", status=status(host.name, applied=applied, revision=revision)
+        )
 
     monkeypatch.setattr("etcdops.remote.cluster.query_members.query_member", query)
 
@@ -118,7 +120,7 @@ def test_member_that_catches_up_is_not_reported(skipped, data) -> None:
 
 def test_lagging_member_is_not_even_hashed(cluster, data) -> None:
     data.clear()
-    lagging = status("etcd02", revision=38, applied=status().applied - 3)
+    lagging = status("etcd02", revision=38, applied=status("etcd01").applied - 3)
     cluster.views["etcd02"] = view("etcd02", status=lagging)
     assert find_skipped_writes(cluster.run, HostResults(cluster.views)) is None
 
@@ -176,7 +178,9 @@ def test_incomparable_hashes_are_no_difference(cluster, data, tmp_path, cause) -
     elif cause == "no hash":
         data["etcd02"] = MemberData()
     else:
-        cluster.views["etcd02"] = view(status=status("etcd02", version="3.5.13"))
+        cluster.views["etcd02"] = view(
+            "etcd01", status=status("etcd02", version="3.5.13")
+        )
     assert backup_source(cluster, tmp_path) == "etcd02"
     (warning,) = cluster.warnings
     assert "etcd02 could not be compared" in warning

@@ -223,7 +223,7 @@ def test_unfinished_member_is_identified_as_joining(case: str) -> None:
 
 
 def test_cluster_of_one_member_is_healthy() -> None:
-    one = HostResults({"etcd01": view(members=(member("etcd01"),))})
+    one = HostResults({"etcd01": view("etcd01", members=(member("etcd01"),))})
     assert check_health(NAMES[:1], one)
 
 
@@ -255,7 +255,7 @@ TAKE_DOWN: dict[str, tuple[Sequence[str], Views, str, str]] = {
             " the quorum"
         ),
     ),
-    "a cluster of one": (NAMES[:1], {"etcd01": view()}, "etcd01", ""),
+    "a cluster of one": (NAMES[:1], {"etcd01": view("etcd01")}, "etcd01", ""),
     "two of two": (
         NAMES[:2],
         HostResults({name: view(name) for name in NAMES[:2]}),
@@ -360,7 +360,7 @@ def test_two_cluster_ids_are_a_mismatch() -> None:
 def test_member_has_missed_an_election_only_if_a_later_term_has_a_quorum(
     other: View, expected: bool
 ) -> None:
-    answers = {"etcd01": view(healthy=False), "etcd02": other}
+    answers = {"etcd01": view("etcd01", healthy=False), "etcd02": other}
     assert has_missed_election("etcd01", answers) is expected
 
 
@@ -551,7 +551,7 @@ def test_reason_shared_by_several_members_appears_once() -> None:
         (
             HostResults(
                 {
-                    "etcd01": view(healthy=False),
+                    "etcd01": view("etcd01", healthy=False),
                     "etcd02": UNREACHABLE,
                     "etcd03": UNREACHABLE,
                 }

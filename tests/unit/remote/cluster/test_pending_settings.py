@@ -17,7 +17,7 @@ SMALL, LARGE = (config(unit={"Service": {"MemoryMax": size}}) for size in ("1G",
 
 
 def rendered(settings, **known) -> dict[str, str]:
-    facts = serving()
+    facts = serving("etcd01")
     host = desired.DesiredHost(
         settings, settings.members[0], facts, facts.token, **known
     )
@@ -31,6 +31,7 @@ def rendered(settings, **known) -> dict[str, str]:
 def member(*, loaded, written) -> HostFacts:
     files = rendered(written)
     return serving(
+        "etcd01",
         running=parse_conf(rendered(loaded)[paths.CONF]),
         conf=parse_conf(files[paths.CONF]),
         unit_text=files[paths.UNIT],
@@ -74,7 +75,7 @@ def test_files_of_a_running_member_are_saved_privately_despite_an_edit(
 
 
 def test_nothing_is_pending_without_previous_files() -> None:
-    for facts in (fresh(), serving(running={}, conf={})):
+    for facts in (fresh("etcd01"), serving("etcd01", running={}, conf={})):
         pending = find(PLAIN, facts)
         assert (pending.facts, pending.names, pending.previous) == (facts, [], {})
         assert pending.keeping({}).previous == {paths.CONF: ""}
@@ -102,6 +103,6 @@ def test_only_a_ready_process_overrules_the_files_on_the_host(known) -> None:
 
 
 def test_outdated_record_is_cleared() -> None:
-    facts = serving(running={}, previous_settings={"files": {}})
+    facts = serving("etcd01", running={}, previous_settings={"files": {}})
     record, _ = with_saved_files(PLAIN, facts, [Change(File(paths.UNIT, b""), "")])
     assert (record.resource.content, record.why) == (b"{}", "no longer needed")

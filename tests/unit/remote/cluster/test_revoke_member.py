@@ -348,7 +348,9 @@ def test_crl_is_pushed_to_each_host_that_needs_it(
 def test_first_crl_is_pushed_only_if_something_is_revoked(
     run: Any, pushed, name: str, lines: int
 ) -> None:
-    steps = revoke_member.steps(run, name, {"etcd01": serving(paths=WITH_KEYS)})
+    steps = revoke_member.steps(
+        run, name, {"etcd01": serving("etcd01", paths=WITH_KEYS)}
+    )
     assert len(plan_lines(steps)) == lines
     run_steps(steps)
     assert bool(pushed) == bool(lines)

@@ -28,6 +28,7 @@ OLD = {"ETCD_LOG_LEVEL": "info", "ETCD_INITIAL_CLUSTER_STATE": "existing"}
 UNIT = "[Service]\nUser=etcd\n"
 FILES = {paths.CONF: "# as it was\nETCD_LOG_LEVEL=info\n", paths.UNIT: UNIT}
 MEMBER = serving(
+    "etcd01",
     conf=OLD,
     running={**OLD, "ETCD_INITIAL_CLUSTER_STATE": "new"},
     unit_text=UNIT,
@@ -142,8 +143,12 @@ def test_rollback_of_a_moved_member_keeps_its_new_address() -> None:
     ("known", "now", "is_rolled_back"),
     [
         ({}, View(), True),
-        ({}, view(), False),
-        ({}, replace(view(), healthy=False, error="Active Alarm(s): CORRUPT"), False),
+        ({}, view("etcd01"), False),
+        (
+            {},
+            replace(view("etcd01"), healthy=False, error="Active Alarm(s): CORRUPT"),
+            False,
+        ),
         ({"paths": {paths.CONF: replace(path(), is_ours=False)}}, View(), False),
     ],
     ids=["down", "serving", "alarm", "edited by hand"],
@@ -263,7 +268,7 @@ CRASHED = View(service=ServiceFacts("activating", "exit-code"))
         (CRASHED, CRASHED, True),
         (WAITING, CRASHED, True),
         (CRASHED, WAITING, False),
-        (WAITING, view(), False),
+        (WAITING, view("etcd01"), False),
         (WAITING, HostError("timed out"), False),
     ],
 )

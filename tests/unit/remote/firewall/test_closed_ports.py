@@ -13,6 +13,7 @@ from tests.support.builders.cluster_state import NAMES, config
 from tests.support.fakes.hosts import FakeHosts
 from tests.unit.remote.firewall.samples import firewalld, keeping, rich_rule, zone
 
+UNIFORM = config(uniform=True)  # for hosts that share one set of firewall rules
 BLOCKED = Connection("blocked", "No route to host")
 FOR_APPLICATIONS = rich_rule("10.1.0.0/16", 2379)
 NO_ROUTE = "echo trying; echo 'bash: connect: No route to host'; exit 1"
@@ -30,7 +31,20 @@ def harm(
         connections = {(name, port): Connection("open") for name in NAMES}
         connections |= {(name, port): result for name in closed if name != source}
         hosts[source] = HostPorts(connections, firewall)
-    return [*map(str, ports.harmful(closed_ports.find(config(), hosts)))]
+    return [*map(str, ports.harmful(closed_ports.find(UNIFORM, hosts)))]
+
+
+def test_each_member_is_tested_at_its_own_ports() -> None:
+    ours = config()
+    reached = {
+        (member.name, endpoint.port): Connection("open")
+        for member in ours.members
+        for endpoint in (member.client_endpoint, member.peer_endpoint)
+    }
+    blocked = reached | {("etcd02", 2479): BLOCKED, ("etcd03", 2580): BLOCKED}
+    hosts = dict.fromkeys(NAMES, HostPorts(blocked))
+    closed = {port.target: port.is_for_peers for port in closed_ports.find(ours, hosts)}
+    assert closed == {("etcd02", 2479): False, ("etcd03", 2580): True}
 
 
 def test_hint_has_the_firewalld_command_that_opens_the_port() -> None:

@@ -6,7 +6,6 @@ import pytest
 from pydantic import ValidationError
 
 from etcdops.config.settings import FirewallSection
-from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.remote.firewall.ports import RuleChanges
 from etcdops.remote.firewall.rules import (
     Rule,
@@ -16,7 +15,7 @@ from etcdops.remote.firewall.rules import (
 )
 from etcdops.remote.firewall.ufw import Ufw
 from etcdops.remote.runs.steps import Step
-from tests.support.builders.cluster_state import config
+from tests.support.builders.cluster_state import config, member
 from tests.unit.remote.firewall.samples import firewalld, keeping, rich_rule, zone
 
 RULE = Rule(ip_network("192.0.2.12"), 2380)
@@ -134,10 +133,7 @@ def test_wanted_rules_allow_peers_and_configured_clients() -> None:
 
 
 def test_no_rule_is_removed_while_config_omits_another_member() -> None:
-    five = [
-        ClusterMember(n, f"etcd0{n}", (f"https://192.0.2.1{n}:2380",), (), False)
-        for n in range(1, 6)
-    ]
+    five = [member(f"etcd0{n}") for n in range(1, 6)]
     four = five[:4]
     changes = RuleChanges(remove=Step(["etcd01  ufw delete ..."], lambda: None))
     assert not changes.without_unsafe_removals(config(), five, five[-1]).remove.lines

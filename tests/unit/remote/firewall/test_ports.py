@@ -95,7 +95,10 @@ def test_restore_removes_old_rules_only_after_adding_the_new_ones(
     hosts: Hosts, is_new: bool, failing: str
 ) -> None:
     hosts.failing = failing
-    facts = {"etcd01": serving(), "etcd02": (fresh if is_new else serving)("etcd02")}
+    facts = {
+        "etcd01": serving("etcd01"),
+        "etcd02": (fresh if is_new else serving)("etcd02"),
+    }
     rules = ports.for_restore(hosts.run, facts)
     assert rules.add.lines == ["etcd01  open"]
     assert rules.remove.lines == ["etcd02  close 1", "etcd02  close 2"]

@@ -35,7 +35,9 @@ def needing(firewall, socket=CLIENT, clients=()):
     """Return the hosts whose old rule is needed if only etcd01 has a connection."""
     sockets = {"etcd01": [socket], "etcd02": []}
     hosts = dict.fromkeys(sockets, HostPorts(firewall=firewall))
-    found = rules_in_use.compare(keeping(config(), *clients), hosts, sockets)
+    found = rules_in_use.compare(
+        keeping(config(uniform=True), *clients), hosts, sockets
+    )
     return [used.host for used in found]
 
 

@@ -104,16 +104,21 @@ def want(
     pki: MemberPki | None = PKI,
     **known: Any,
 ) -> DesiredHost:
-    """Return the desired state of the first member."""
-    member, *_ = config.members
+    """Return the desired state of the member with ``facts``, by default etcd02."""
+    facts = facts or fresh()
     return DesiredHost(
         config,
-        member,
-        facts or fresh(member.name),
+        config.member(facts.name),
+        facts,
         TOKEN,
         pki=pki if config.cluster.tls else None,
         **known,
     )
+
+
+def golden(facts: HostFacts | None = None, **cluster: Any) -> DesiredHost:
+    """Return the desired state that the golden files show: etcd01, default layout."""
+    return want(config(uniform=True, **cluster), facts or fresh("etcd01"))
 
 
 def files(want: DesiredHost) -> dict[str, bytes]:
@@ -135,7 +140,7 @@ def conf(want: DesiredHost) -> dict[str, str]:
 @pytest.mark.parametrize("tls", [True, False], ids=["tls", "plain"])
 def test_golden_etcd_conf(version: str, tls: bool) -> None:
     name = f"etcd.conf/{version}-{'tls' if tls else 'plain'}.conf"
-    golden_files.check(name, files(want(config(version, tls=tls)))[layout.CONF])
+    golden_files.check(name, files(golden(version=version, tls=tls))[layout.CONF])
 
 
 @pytest.mark.parametrize(("version", "asked"), [("3.4.33", "arm64"), ("3.5.30", None)])
@@ -146,7 +151,7 @@ def test_etcd_3_4_is_told_to_start_on_aarch64(version: str, asked: str | None) -
 
 @pytest.mark.parametrize("stage", [TlsStage.BOTH, TlsStage.PEERS])
 def test_golden_etcd_conf_between_plain_http_and_tls(stage: TlsStage) -> None:
-    rendered = files(want(config(), serving(), stage=stage))
+    rendered = files(replace(golden(serving("etcd01")), stage=stage))
     golden_files.check(
         f"etcd.conf/stage-{stage.name.lower()}.conf", rendered[layout.CONF]
     )
@@ -156,7 +161,7 @@ def test_golden_etcd_conf_between_plain_http_and_tls(stage: TlsStage) -> None:
 @pytest.mark.parametrize("tls", [True, False], ids=["tls", "plain"])
 def test_first_and_last_tls_stages_match_a_normal_deploy(tls: bool) -> None:
     asked = config(tls=tls)
-    member, *_ = asked.members
+    member = asked.member("etcd02")
     ends = DesiredHost(
         asked,
         member,
@@ -184,7 +189,7 @@ def test_deploy_keeps_the_tls_stage(stage: TlsStage, tls: bool, kept: bool) -> N
     }
     facts = serving(running=running)
     asked = config(tls=tls)
-    member, *_ = asked.members
+    member = asked.member("etcd02")
     assert (
         desired.restart_reason(DesiredHost(asked, member, facts, TOKEN, pki=PKI)) == ""
     ) is kept
@@ -200,7 +205,7 @@ def test_plain_member_needs_no_restart_for_new_cas() -> None:
 @pytest.mark.parametrize("version", VERSIONS)
 def test_golden_unit(version: str) -> None:
     golden_files.check(
-        f"etcd.service/{version}.service", files(want(config(version)))[layout.UNIT]
+        f"etcd.service/{version}.service", files(golden(version=version))[layout.UNIT]
     )
 
 
@@ -209,18 +214,18 @@ def test_golden_ipv6() -> None:
         {"name": name, "address": f"2001:db8::{name[-1]}"} for name in NAMES
     )
     golden_files.check(
-        "etcd.conf/ipv6.conf", files(want(config(members=members)))[layout.CONF]
+        "etcd.conf/ipv6.conf", files(golden(members=members))[layout.CONF]
     )
 
 
 def test_golden_settings_and_unit_of_config_yaml() -> None:
-    rendered = files(want(config(**EXTRAS)))
+    rendered = files(golden(**EXTRAS))
     golden_files.check("etcd.conf/settings.conf", rendered[layout.CONF])
     golden_files.check("etcd.service/extras.service", rendered[layout.UNIT])
 
 
 def test_golden_member_that_has_joined() -> None:
-    rendered = files(want(config(), serving(identity={})))
+    rendered = files(golden(serving("etcd01", identity={})))
     golden_files.check("etcd.conf/joined.conf", rendered[layout.CONF])
     golden_files.check("identity.json", rendered[layout.IDENTITY])
 
@@ -294,7 +299,7 @@ def test_settings_in_config_yaml_replace_defaults() -> None:
         (cut_short(), "new"),
         (serving(), "existing"),
         (serving(identity={}), "existing"),
-        (cut_short(identity=identity("etcd01")), "existing"),
+        (cut_short(identity=identity("etcd02")), "existing"),
     ],
     ids=["fresh", "prepared", "cut short", "serving", "just joined", "down"],
 )
@@ -335,16 +340,16 @@ IDENTITY = {
         serving(identity={}, view=view(status=status(leader=""))),
         {},
     ),
-    "has joined": (serving(identity={}), identity("etcd01")),
+    "has joined": (serving(identity={}), identity("etcd02")),
     "large ids in hexadecimal": (
         serving(identity={}, view=view(status=status(member_id=0xFEDCBA9876543210))),
-        identity("etcd01") | {"member_id": "fedcba9876543210"},
+        identity("etcd02") | {"member_id": "fedcba9876543210"},
     ),
     "once recorded it stays": (
-        serving(identity=identity("etcd01") | {"member_id": "77"}),
-        identity("etcd01") | {"member_id": "77"},
+        serving(identity=identity("etcd02") | {"member_id": "77"}),
+        identity("etcd02") | {"member_id": "77"},
     ),
-    "is down": (cut_short(identity=identity("etcd01")), identity("etcd01")),
+    "is down": (cut_short(identity=identity("etcd02")), identity("etcd02")),
 }
 
 
@@ -370,7 +375,7 @@ def test_identity_is_written_after_joining(
 
 
 def test_unit_requires_data_after_joining() -> None:
-    unit = files(want(config()))[layout.UNIT].decode()
+    unit = files(want(config(uniform=True)))[layout.UNIT].decode()
     assert (
         f"AssertPathExistsGlob=|{layout.WAL_DIR}/*.wal\n"
         f"AssertPathExists=|!{layout.IDENTITY}\n" in unit
@@ -476,7 +481,7 @@ def test_distribute_only_creates_the_user_without_tls() -> None:
 
 def test_configure_writes_etcd_conf_and_the_unit() -> None:
     user, directory, state, conf_file, unit, *times, reloaded = desired.configure(
-        want(config())
+        want(config(uniform=True))
     )
     assert (user, directory, state) == (
         User(),
@@ -488,6 +493,15 @@ def test_configure_writes_etcd_conf_and_the_unit() -> None:
         assert (file.path, file.mode, file.owner) == (where, 0o644, ROOT_OWNER)
     assert times == revision_times.resources(config())
     assert reloaded == DaemonReload()
+
+
+def test_configure_uses_the_directories_of_its_own_member() -> None:
+    wanted = desired.configure(want(config(), fresh("etcd03")))
+    (mount,) = (resource for resource in wanted if isinstance(resource, DataDirMount))
+    assert mount.directory == "/srv/data3"
+    assert WalDir("/mnt/wal3") in wanted
+    unit = files(want(config(), fresh("etcd03")))[layout.UNIT]
+    assert b"\nReadWritePaths=/mnt/wal3\n" in unit
 
 
 def test_configure_mounts_a_custom_data_directory() -> None:
@@ -515,7 +529,7 @@ def test_configure_mounts_a_custom_data_directory() -> None:
     (back,) = (
         resource
         for resource in desired.configure(
-            want(config(), facts=fresh(data_path="/srv/etcd"))
+            want(config(uniform=True), facts=fresh(data_path="/srv/etcd"))
         )
         if isinstance(resource, DataDirMount)
     )
@@ -537,7 +551,10 @@ def test_configure_sets_up_a_custom_wal_directory() -> None:
         want(asked, facts=serving(wal_path="/wal"))
     )
     # The unit follows the actual location of the WAL, not the configured one.
-    assert b"ReadWritePaths" not in files(want(asked, facts=serving()))[layout.UNIT]
+    assert (
+        b"ReadWritePaths"
+        not in files(want(asked, facts=serving(wal_path="")))[layout.UNIT]
+    )
 
 
 def test_start_enables_the_unit() -> None:
@@ -666,7 +683,13 @@ def test_no_restart_for_a_value_with_quotes() -> None:
         ),
         (config(members=("etcd01", "etcd02", "etcd03", "etcd04")), {}, ""),
         (
-            config(members=({"name": "etcd01", "address": "192.0.2.99"}, *NAMES[1:])),
+            config(
+                members=(
+                    "etcd01",
+                    {"name": "etcd02", "address": "192.0.2.99"},
+                    "etcd03",
+                )
+            ),
             {},
             "advertise-client-urls, listen-client-urls, listen-peer-urls",
         ),

@@ -65,4 +65,7 @@ def test_a_host_keeps_its_address_when_the_member_gets_a_name() -> None:
     old = config().member("etcd01")
     for new, refused in (("one.example", False), ("192.0.2.99", True)):
         member = old.model_copy(update={"address": new})
-        assert bool([*incomplete_move(config(), old, member, serving())]) is refused
+        assert (
+            bool([*incomplete_move(config(), old, member, serving("etcd01"))])
+            is refused
+        )

@@ -646,7 +646,7 @@ def test_invalid_utf8_is_replaced() -> None:
 
 def test_built_facts_match_recorded_ones() -> None:
     """``build.fresh`` must stay consistent with what a real host reports."""
-    real, built = recorded("fresh"), fresh()
+    real, built = recorded("fresh"), fresh("etcd01")
     assert (built.paths, built.conf, built.releases, built.view) == (
         real.paths,
         real.conf,

@@ -19,8 +19,8 @@ CANARY = "hunter2"
 
 def rendered(name: str, **cluster: Any) -> dict[str, str]:
     """Return a member's etcd.conf and unit for these settings."""
-    ours = config(**cluster)
-    want = DesiredHost(ours, ours.member(name), serving(name), TOKEN)
+    ours = config(uniform=True, **cluster)
+    want = DesiredHost(ours, ours.member(name), serving(name, wal_path=""), TOKEN)
     return {
         paths.CONF: desired.etcd_conf(want).decode(),
         paths.UNIT: desired.unit(ours, want.facts).decode(),
@@ -42,7 +42,7 @@ def review(
     old: dict[str, dict[str, str]], **cluster: Any
 ) -> tuple[list[FileDiff], str]:
     """Return the diffs for hosts with these files, and all else that a deploy says."""
-    ours = config(**cluster)
+    ours = config(uniform=True, **cluster)
     facts = {name: host_with(name, files) for name, files in old.items()}
     changes = {}
     messages = []

@@ -8,10 +8,12 @@ from tests.support.builders.cluster_state import (
     NAMES,
     TOKEN,
     address,
+    client_url,
     config,
     cut_short,
     fresh,
     member,
+    peer_url,
     serving,
     view,
 )
@@ -25,21 +27,19 @@ def down(name: str, own: str = "", **others: str) -> HostFacts:
     ``own`` overrides its own address, and ``others`` overrides the addresses in its
     initial cluster.
     """
-    urls = {peer: f"https://{others.get(peer, address(peer))}:2380" for peer in NAMES}
+    urls = {peer: peer_url(peer, host=others.get(peer, "")) for peer in NAMES}
     conf = {
         "ETCD_INITIAL_CLUSTER_TOKEN": TOKEN,
         "ETCD_INITIAL_CLUSTER": ",".join(f"{peer}={url}" for peer, url in urls.items()),
-        "ETCD_INITIAL_ADVERTISE_PEER_URLS": f"https://{own or address(name)}:2380",
-        "ETCD_ADVERTISE_CLIENT_URLS": f"https://{own or address(name)}:2379",
+        "ETCD_INITIAL_ADVERTISE_PEER_URLS": peer_url(name, host=own),
+        "ETCD_ADVERTISE_CLIENT_URLS": client_url(name, host=own),
     }
     return cut_short(name, conf=conf)
 
 
 def running(name: str, **others: str) -> HostFacts:
     """Return facts for a running member; ``others`` overrides member addresses."""
-    urls = {
-        peer: (f"https://{others.get(peer, address(peer))}:2380",) for peer in NAMES
-    }
+    urls = {peer: (peer_url(peer, host=others.get(peer, "")),) for peer in NAMES}
     members = tuple(member(peer, peer_urls=urls[peer]) for peer in NAMES)
     return serving(name, view=view(name, members=members))
 
@@ -86,15 +86,18 @@ def test_member_at_a_different_address_is_reported(
     assert [reason.host for reason in reasons] == names
     for reason in reasons:
         assert reason.message.startswith(
-            f"its address is {NEW}:2380 in the cluster, but {address('etcd02')}:2380 in"
+            f"its address is {NEW}:2480 in the cluster, but {address('etcd02')}:2480 in"
         )
 
 
-@pytest.mark.parametrize("make", [down, running])
-def test_members_missing_from_the_config_are_found(make: type[HostFacts]) -> None:
+@pytest.mark.parametrize(("make", "port"), [(down, 2379), (running, 2579)])
+def test_members_missing_from_the_config_are_found(
+    make: type[HostFacts], port: int
+) -> None:
+    """etcd.conf has no client URLs of other members, so its own port is assumed."""
     members = member_list.members_not_in_config(
         config(members=NAMES[:2]), {"etcd01": make("etcd01")}
     )  # type: ignore[call-arg]
     assert {name: member.client_urls for name, member in members.items()} == {
-        "etcd03": ("https://192.0.2.13:2379",)
+        "etcd03": (f"https://192.0.2.13:{port}",)
     }

@@ -18,12 +18,12 @@ from tests.support.builders.cluster_state import config, path, serving
 from tests.support.builders.keystore import DAY, NOW, YEAR, make_ca, make_leaves
 
 OURS: Any = SimpleNamespace(is_ours=True)
-MEMBER = config().members[0]
-SERVER = "members/etcd01/server.pem"
+MEMBER = config().member("etcd02")
+SERVER = "members/etcd02/server.pem"
 
 
 def renew(store: Keystore, now: datetime, on_hosts: list[int]) -> None:
-    (store.directory / "members/etcd01/server-key.pem").unlink()
+    (store.directory / "members/etcd02/server-key.pem").unlink()
     store.update(now, store.requests([MEMBER]), on_hosts=on_hosts)
 
 
@@ -99,8 +99,8 @@ def test_manually_added_certificate_replaces_the_issued_one(
         serial_numbers, "next_serial", lambda _: x509.random_serial_number()
     )
     renew(signer, NOW - DAY, [])
-    for file in signer.directory.glob("members/etcd01/server*.pem"):
-        shutil.copy(file, here.directory / "members/etcd01")
+    for file in signer.directory.glob("members/etcd02/server*.pem"):
+        shutil.copy(file, here.directory / "members/etcd02")
     assert not stays(on_host, here)
 
 

@@ -74,7 +74,7 @@ STOPPED = fresh(
 
 
 def test_deploy_explains_how_to_adopt_it_or_move_it_aside() -> None:
-    (refusal,) = preflight.for_deploy(config(), three(fresh, STOPPED))
+    (refusal,) = preflight.for_deploy(config(uniform=True), three(fresh, STOPPED))
     assert (refusal.kind, refusal.host) == ("foreign-etcd", "etcd02")
     assert refusal.hint == (
         "to keep using it, start it, then run `inv adopt`; otherwise retire"
@@ -109,7 +109,7 @@ def test_only_data_that_a_unit_names_is_refused(fake_hosts, settings, advice) ->
     unit = "ExecStart=/usr/bin/etcd\nEnvironmentFile=-/etc/kv.env\n"
     host.put("/etc/systemd/system/kv.service", unit)
     facts = fake_hosts.run().fleet.on("etcd02", read_facts)
-    refusals = preflight.host.data_of_unknown_origin(config(), facts)
+    refusals = preflight.host.data_of_unknown_origin(config(uniform=True), facts)
     hint = "".join(refusal.hint for refusal in refusals)
     assert advice in hint and ("mv " in hint) == (advice == "mv ")
     assert bool(hint) == bool(advice) != bool(facts.stray_data)
@@ -127,7 +127,7 @@ def test_restore_refuses_only_to_overwrite_its_binaries() -> None:
 
 LIVE = fresh(
     "etcd02",
-    listeners=(Listener(2379, 88, "etcd"), Listener(2381, 88, "etcd")),
+    listeners=(Listener(2479, 88, "etcd"), Listener(2381, 88, "etcd")),
     other_units=("etcd3.service",),
     paths={
         f"{paths.BIN_DIR}/etcd": path(),

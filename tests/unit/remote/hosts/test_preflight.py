@@ -25,6 +25,7 @@ from tests.support.builders.cluster_state import (
     ROOM,
     TOKEN,
     address,
+    client_url,
     config,
     cut_short,
     fresh,
@@ -32,6 +33,7 @@ from tests.support.builders.cluster_state import (
     interrupted,
     member,
     path,
+    peer_url,
     prepared,
     serving,
     silent,
@@ -50,7 +52,7 @@ ASIDE = (
 DATA = "/var/lib/etcd/default.etcd"
 STARTING = UnitFact("activating", "start", pid=700)
 PLAIN = {
-    "ETCD_LISTEN_CLIENT_URLS": "http://192.0.2.12:2379",
+    "ETCD_LISTEN_CLIENT_URLS": "http://192.0.2.12:2479",
     "ETCDOPS_STARTED_WITH": "0",
 }
 SYNCHRONISE = "synchronize the clocks (chrony, systemd-timesyncd)"
@@ -76,7 +78,7 @@ def said(config: Config, facts: dict[str, HostFacts]) -> list[str]:
 
 def members(*others: Any) -> Any:
     """Return a view whose member list is ``others`` instead of the usual three."""
-    return view(members=others)
+    return view("etcd01", members=others)
 
 
 SAFE: dict[str, tuple[Config, dict[str, HostFacts]]] = {
@@ -89,7 +91,8 @@ SAFE: dict[str, tuple[Config, dict[str, HostFacts]]] = {
             lambda name: serving(
                 name,
                 view=view(
-                    members=(*map(member, NAMES[:2]), member("etcd03", client_urls=()))
+                    "etcd01",
+                    members=(*map(member, NAMES[:2]), member("etcd03", client_urls=())),
                 ),
             ),
             prepared("etcd03"),
@@ -130,13 +133,13 @@ SAFE: dict[str, tuple[Config, dict[str, HostFacts]]] = {
             lambda name: serving(
                 name,
                 running={
-                    "ETCD_LISTEN_CLIENT_URLS": f"http://{address(name)}:2379",
+                    "ETCD_LISTEN_CLIENT_URLS": client_url(name, "http"),
                     "ETCDOPS_STARTED_WITH": "0",
                 },
                 view=view(
                     name,
                     members=tuple(
-                        member(peer, peer_urls=(f"http://{address(peer)}:2380",))
+                        member(peer, peer_urls=(peer_url(peer, "http"),))
                         for peer in NAMES
                     ),
                 ),
@@ -224,7 +227,7 @@ SAFE: dict[str, tuple[Config, dict[str, HostFacts]]] = {
     "arm64": (config(), three(lambda name: fresh(name, machine="aarch64"))),
     "IPv6": (
         config(members=({"name": "etcd01", "address": "2001:db8::1"},)),
-        {"etcd01": fresh(addresses=frozenset({"::1", "2001:db8::1"}))},
+        {"etcd01": fresh("etcd01", addresses=frozenset({"::1", "2001:db8::1"}))},
     ),
     "clocks that may agree": (
         config(),
@@ -347,7 +350,12 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         three(
             fresh,
             fresh(
-                "etcd02", free_space={layout.DATA_DIR: 511 << 20, layout.RELEASES: 0}
+                "etcd02",
+                free_space={
+                    **fresh().free_space,
+                    layout.DATA_DIR: 511 << 20,
+                    layout.RELEASES: 0,
+                },
             ),
         ),
         [
@@ -386,7 +394,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config(wal_dir="/wal"),
         three(
             lambda name: serving(name, wal_path="/wal"),
-            serving("etcd02", free_space={**ROOM, "/wal": 1 << 20}),
+            serving("etcd02", wal_path="", free_space={**ROOM, "/wal": 1 << 20}),
         ),
         [
             ("etcd02: 1.0 MiB free for /wal, 512.0 MiB needed; free some space"),
@@ -459,12 +467,12 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         three(
             fresh,
             fresh(
-                "etcd02", listeners=(Listener(2379, 88, "nginx"), Listener(2381, 0, ""))
+                "etcd02", listeners=(Listener(2479, 88, "nginx"), Listener(2381, 0, ""))
             ),
         ),
         [
             (
-                "etcd02: port 2379 is taken by nginx (pid 88); unless it serves an etcd"
+                "etcd02: port 2479 is taken by nginx (pid 88); unless it serves an etcd"
                 " that is in use, stop it permanently"
             ),
             (
@@ -480,11 +488,11 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             fresh,
             fresh(
                 "etcd02",
-                listeners=(Listener(2379, 88, "nginx"), Listener(2379, 88, "nginx")),
+                listeners=(Listener(2479, 88, "nginx"), Listener(2479, 88, "nginx")),
             ),
         ),
         [
-            "etcd02: port 2379 is taken by nginx (pid 88); unless it serves an etcd"
+            "etcd02: port 2479 is taken by nginx (pid 88); unless it serves an etcd"
             " that is in use, stop it permanently"
         ],
     ),
@@ -499,7 +507,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             serving,
             serving(
                 "etcd02",
-                listeners=(Listener(2379, 700, "etcd"), Listener(2381, 88, "nginx")),
+                listeners=(Listener(2479, 700, "etcd"), Listener(2381, 88, "nginx")),
             ),
         ),
         [
@@ -509,9 +517,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
     ),
     "etcd, started by hand": (
         config(),
-        three(fresh, fresh("etcd02", listeners=(Listener(2379, 88, "etcd"),))),
+        three(fresh, fresh("etcd02", listeners=(Listener(2479, 88, "etcd"),))),
         [
-            "etcd02: runs an etcd that etcdops did not set up (pid 88, port 2379); if it"
+            "etcd02: runs an etcd that etcdops did not set up (pid 88, port 2479); if it"
             " belongs to this cluster, run inv adopt; otherwise, use a different host or"
             " different ports"
         ],
@@ -553,7 +561,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             serving(
                 "etcd01",
                 identity=identity("etcd01") | {"cluster": "other"},
-                view=view(members=(member("etcd09"),)),
+                view=view("etcd01", members=(member("etcd09"),)),
             ),
         ),
         [
@@ -594,7 +602,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
                 "etcd02",
                 identity={},
                 releases={"3.5.30": "aa"},
-                view=view(members=None),
+                view=view("etcd01", members=None),
             ),
         ),
         [
@@ -673,14 +681,14 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
                 conf={
                     "ETCD_INITIAL_CLUSTER_TOKEN": TOKEN,
                     "ETCD_INITIAL_CLUSTER": ",".join(
-                        f"{peer}=https://{address(peer)}:2380" for peer in NAMES[:2]
+                        f"{peer}={peer_url(peer)}" for peer in NAMES[:2]
                     ),
                 },
             )
         ),
         [
             f"{name}: has data from a cluster whose members differ from config.yaml"
-            " (etcd03=192.0.2.13:2380); put the old members back into config.yaml and"
+            " (etcd03=192.0.2.13:2580); put the old members back into config.yaml and"
             " start the cluster; change them while it runs"
             for name in NAMES
         ],
@@ -743,7 +751,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
     ),
     "clock behind": (
         config(members=NAMES[:2]),
-        {"etcd01": fresh(), "etcd02": fresh("etcd02", clock=(-61.0, -60.52))},
+        {"etcd01": fresh("etcd01"), "etcd02": fresh("etcd02", clock=(-61.0, -60.52))},
         [
             "etcd02: its clock differs by at least 60.5 s from that of etcd01;"
             f" {SYNCHRONISE}"
@@ -818,9 +826,12 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ],
     ),
     "emptied data directory, and a start in it that was interrupted": (
-        config(),
+        config(wal_dir=""),
         three(
-            serving, prepared("etcd02", identity=identity("etcd02"), data="unfinished")
+            lambda name: serving(name, wal_path=""),
+            prepared(
+                "etcd02", wal_path="", identity=identity("etcd02"), data="unfinished"
+            ),
         ),
         [
             f"etcd02: was a member, but {DATA} is empty or not mounted;"
@@ -838,8 +849,11 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ],
     ),
     "data directory without a log": (
-        config(),
-        three(serving, prepared("etcd02", identity=identity("etcd02"), data="files")),
+        config(wal_dir=""),
+        three(
+            lambda name: serving(name, wal_path=""),
+            prepared("etcd02", wal_path="", identity=identity("etcd02"), data="files"),
+        ),
         [f"etcd02: {DATA} contains files that do not belong to etcd; {ASIDE}"],
     ),
     "something else in the data directory": (
@@ -896,7 +910,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config(members=NAMES[:2]),
         {name: serving(name) for name in NAMES[:2]},
         [
-            "member etcd03 (https://192.0.2.13:2380) is in the running cluster, but"
+            "member etcd03 (https://192.0.2.13:2580) is in the running cluster, but"
             " not in config.yaml; add it to config.yaml; or, to remove it"
             " permanently, leaving one less copy of the data: inv remove-member"
             " etcd03"
@@ -935,7 +949,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             )
         ),
         [
-            "member old (https://192.0.2.13:2380) is in the running cluster, but not"
+            "member old (https://192.0.2.13:2580) is in the running cluster, but not"
             " in config.yaml; add it to config.yaml; or, to remove it permanently,"
             " leaving one less copy of the data: inv remove-member old"
         ],
@@ -947,13 +961,13 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
                 name,
                 view=members(
                     *map(member, NAMES[:2]),
-                    member("etcd03", peer_urls=("https://192.0.2.99:2380",)),
+                    member("etcd03", peer_urls=("https://192.0.2.99:2580",)),
                 ),
             )
         ),
         [
-            "etcd03: its address is https://192.0.2.99:2380 in the running cluster,"
-            " but 192.0.2.13:2380 in config.yaml; put the old address back in"
+            "etcd03: its address is https://192.0.2.99:2580 in the running cluster,"
+            " but 192.0.2.13:2580 in config.yaml; put the old address back in"
             " config.yaml; or, to change it in the cluster: inv move-member etcd03"
             " --address=192.0.2.13"
         ],
@@ -969,7 +983,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
                     members=(
                         member("etcd01"),
                         *(
-                            member(peer, peer_urls=(f"http://{address(peer)}:2380",))
+                            member(peer, peer_urls=(peer_url(peer, "http"),))
                             for peer in NAMES[1:]
                         ),
                     ),
@@ -987,7 +1001,10 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config(),
         three(
             serving,
-            serving("etcd01", view=view(healthy=False, members=(member("etcd01"),))),
+            serving(
+                "etcd01",
+                view=view("etcd01", healthy=False, members=(member("etcd01"),)),
+            ),
         ),
         [],
     ),
@@ -1032,13 +1049,13 @@ def test_duration_is_refused_as_revision_retention(
 
 def test_one_error_has_all_reasons_host_by_host() -> None:
     facts = {
-        "etcd01": fresh(machine="i686", systemd=0, addresses=BOTH),
+        "etcd01": fresh("etcd01", machine="i686", systemd=0, addresses=BOTH),
         "etcd02": fresh("etcd02", data="files", clock=(9.0, 9.1)),
         "etcd03": fresh(
             "etcd03",
             boot_id="boot-of-etcd01",
             addresses=BOTH,
-            listeners=(Listener(2380, 9, "nc"),),
+            listeners=(Listener(2580, 9, "nc"),),
         ),
     }
     with pytest.raises(Refused) as caught:
@@ -1107,7 +1124,7 @@ def test_pki_directory_of_a_different_cluster_is_refused(
         )
     )
     assert [str(reason) for reason in reasons] == [
-        f"etcd01: {path} does not contain the CA in pki.dir on the control machine"
+        f"etcd02: {path} does not contain the CA in pki.dir on the control machine"
         for path in paths
     ]
     assert all("pki directory" in reason.hint for reason in reasons)
@@ -1173,7 +1190,7 @@ def test_member_that_has_not_loaded_the_new_ca_is_refused(
     assert not list(preflight.trusted_cas.pki_of_other_cluster(facts, pki))
     reasons = list(preflight.trusted_cas.new_ca_not_loaded(facts, pki))
     assert [str(reason) for reason in reasons] == [
-        f"etcd01: etcd was started with an older {path}, without the CA in pki.dir on"
+        f"etcd02: etcd was started with an older {path}, without the CA in pki.dir on"
         " the control machine"
         for path in paths
     ]
@@ -1183,10 +1200,10 @@ def test_member_that_has_not_loaded_the_new_ca_is_refused(
 
 def speaking(clients: str, peers: str) -> HostFacts:
     """Return facts for a member that listens with the given URL schemes."""
-    urls = ",".join(f"{scheme}://192.0.2.11:2379" for scheme in clients.split("+"))
+    urls = ",".join(f"{scheme}://192.0.2.12:2479" for scheme in clients.split("+"))
     listens = {
         "ETCD_LISTEN_CLIENT_URLS": urls,
-        "ETCD_LISTEN_PEER_URLS": f"{peers}://192.0.2.11:2380",
+        "ETCD_LISTEN_PEER_URLS": f"{peers}://192.0.2.12:2480",
     }
     return serving(running={**serving().running, **listens})
 
@@ -1204,7 +1221,7 @@ def speaking(clients: str, peers: str) -> HostFacts:
 )
 def test_peer_port_without_tls_is_refused(facts: HostFacts, refused: bool) -> None:
     reasons = list(preflight.tls.peer_port_without_tls(facts))
-    assert [reason.host for reason in reasons] == (["etcd01"] if refused else [])
+    assert [reason.host for reason in reasons] == (["etcd02"] if refused else [])
     assert all(
         "`inv enable-tls`; or return to plain http" in reason.hint for reason in reasons
     )
@@ -1228,7 +1245,7 @@ def test_peer_port_without_tls_is_refused(facts: HostFacts, refused: bool) -> No
 def test_interrupted_restore_names_the_task_to_continue(
     id_: str, said: str, ways: list[str]
 ) -> None:
-    (reason,) = preflight.host.interrupted_restore(interrupted(serving(), id_))
+    (reason,) = preflight.host.interrupted_restore(interrupted(serving("etcd01"), id_))
     assert reason.message == said
     assert all(way in reason.hint for way in ways)
     assert ("inv restore" in reason.hint) == (id_ != "recover")
@@ -1465,7 +1482,7 @@ def test_path_that_another_unit_may_use_is_not_removed_unconditionally() -> None
     """That unit's etcd may be running on other ports."""
     link = {layout.STATE_DIR: path("link", target="/data")}
     for units, start in ((("etcd3.service",), "if etcd3.service is in use"), ((), "")):
-        facts = fresh(other_units=units, paths=link, data="wal")
+        facts = fresh("etcd01", other_units=units, paths=link, data="wal")
         refusals = [
             *preflight.host.state_dir_is_symlink(facts),
             *preflight.host.data_of_unknown_origin(config(), facts),

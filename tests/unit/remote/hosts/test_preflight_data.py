@@ -37,7 +37,7 @@ STOP = "`systemctl stop etcd`"
 Expected = list[tuple[str, str, str]]
 
 
-def down(name: str = "etcd01", **known) -> HostFacts:
+def down(name: str = "etcd02", **known) -> HostFacts:
     return cut_short(name, **{"identity": identity(name), "view": silent(), **known})
 
 
@@ -56,8 +56,8 @@ def restored(name: str) -> HostFacts:
 
 
 def listing(first) -> dict[str, HostFacts]:
-    """Return an empty etcd01, and two members that list ``first`` in its place."""
-    members = (first, *map(member, NAMES[1:]))
+    """Return an empty etcd02, and two members that list ``first`` in its place."""
+    members = (first, *map(member, NAMES[::2]))
     return three(lambda name: serving(name, view=view(name, members=members)), fresh())
 
 
@@ -80,7 +80,7 @@ MISSING = {
     "intact with a separate WAL": (down(wal_path="/srv"), None),
     "new host": (fresh(), None),
     "incomplete first start": (fresh(data="unfinished", wal_path="/srv"), None),
-    "unrelated files": (down(data="files"), None),
+    "unrelated files": (down(data="files", wal_path=""), None),
     "WAL disk missing": (fresh(data="files", wal_path="/srv"), "wal-missing"),
     "WAL disk empty": (down(data="unfinished", wal_path="/srv"), "wal-missing"),
     "WAL files missing": (down(view=silent(lost_log=True)), "wal-missing"),
@@ -90,14 +90,14 @@ MISSING = {
     ),
     "empty": (down(data=""), "data-gone"),
     "empty with a separate WAL": (down(data="", wal_path="/srv"), "data-gone"),
-    "started empty": (down(data="unfinished"), "data-gone"),
+    "started empty": (down(wal_path="", data="unfinished"), "data-gone"),
 }
 
 
 @pytest.mark.parametrize(("fact", "kind"), MISSING.values(), ids=MISSING)
 def test_member_with_missing_data_is_refused(fact: HostFacts, kind: str | None) -> None:
     refusals = data.data_missing(fact)
-    check(refusals, [("etcd01", kind, STATUS_HINT)] if kind else [])
+    check(refusals, [("etcd02", kind, STATUS_HINT)] if kind else [])
 
 
 @pytest.mark.parametrize(
@@ -106,7 +106,7 @@ def test_member_with_missing_data_is_refused(fact: HostFacts, kind: str | None) 
 )
 def test_hint_for_an_empty_data_directory_names_the_likely_cause(conf, advice) -> None:
     fact = down(data="", conf=conf)
-    check(data.data_missing(fact), [("etcd01", "data-gone", advice)])
+    check(data.data_missing(fact), [("etcd02", "data-gone", advice)])
 
 
 DIFFERENT = "data-of-different-clusters"
@@ -117,22 +117,22 @@ DIFFERENT = "data-of-different-clusters"
         "one cluster": (three(serving), []),
         "host without data": (three(serving, fresh(conf=OLDER)), []),
         "other member": (
-            three(serving, down(identity=identity("etcd02"), conf=OLDER)),
-            [("etcd01", "other-member", "")],
+            three(serving, down(identity=identity("etcd01"), conf=OLDER)),
+            [("etcd02", "other-member", "")],
         ),
         "most data is lost": (
             three(
                 lambda name: down(name, data="", view=silent(lost_data=True)), down()
             ),
-            [(name, "data-gone", STATUS_HINT) for name in NAMES[1:]],
+            [(name, "data-gone", STATUS_HINT) for name in NAMES[::2]],
         ),
         "unidentified data": (
             three(serving, fresh(data="wal")),
-            [("etcd01", "unknown-data", "")],
+            [("etcd02", "unknown-data", "")],
         ),
         "older data": (three(serving, down(conf=OLDER)), [("", DIFFERENT, STOP)]),
         "newer data on a stopped member": (
-            three(serving, down("etcd02", conf=NEWER)),
+            three(serving, down("etcd01", conf=NEWER)),
             [("", DIFFERENT, data.CHOOSE_CLUSTER_HINT)],
         ),
         "newer data on a running member": (
@@ -147,12 +147,12 @@ DIFFERENT = "data-of-different-clusters"
         "missed a restore": (
             three(restored, serving(), fresh("etcd03", data="files")),
             [
-                ("etcd01", "older-cluster", "`inv add-member etcd01`"),
+                ("etcd02", "older-cluster", "`inv add-member etcd02`"),
                 ("etcd03", "foreign-files", ""),
             ],
         ),
         "split brain": (
-            three(serving, responding("etcd01", cluster_id=0xD2)),
+            three(serving, responding("etcd02", cluster_id=0xD2)),
             [("", "separate-clusters", "`inv restore")],
         ),
     }
@@ -165,10 +165,10 @@ def test_data_of_a_different_cluster_is_refused(facts, expected: Expected) -> No
     {
         "missed a restore": (
             three(restored, serving()),
-            [("etcd01", "older-cluster", "")],
+            [("etcd02", "older-cluster", "")],
         ),
         "different tokens and IDs": (
-            three(serving, responding("etcd01", NEWER, cluster_id=0xD2)),
+            three(serving, responding("etcd02", NEWER, cluster_id=0xD2)),
             [("", "different-clusters", "#handle-old-hosts-that-come-back")],
         ),
     }
@@ -183,7 +183,7 @@ def test_members_in_different_clusters_are_refused(facts, expected: Expected) ->
         "stopped": (down(), []),
         "hung disk": (
             down(view=silent(waits_for_disk=True)),
-            [("etcd01", "disk-failed", STATUS_HINT)],
+            [("etcd02", "disk-failed", STATUS_HINT)],
         ),
     }
 )
@@ -191,7 +191,7 @@ def test_failed_disk_is_refused(facts: HostFacts, expected: Expected) -> None:
     check(data.disk_failure(facts), expected)
 
 
-LOST = [("etcd01", "data-lost", STATUS_HINT)]
+LOST = [("etcd02", "data-lost", STATUS_HINT)]
 
 
 @cases(
@@ -201,9 +201,9 @@ LOST = [("etcd01", "data-lost", STATUS_HINT)]
         "has data": (three(serving, cut_short()), []),
         "has an identity": (three(serving, down(data="")), []),
         "is running": (three(serving, serving(data="", identity={})), []),
-        "listed by name": (listing(replace(member("etcd09"), name="etcd01")), LOST),
-        "listed by address": (listing(replace(member("etcd01"), name="old")), LOST),
-        "never started": (listing(unstarted("etcd01")), []),
+        "listed by name": (listing(replace(member("etcd09"), name="etcd02")), LOST),
+        "listed by address": (listing(replace(member("etcd02"), name="old")), LOST),
+        "never started": (listing(unstarted("etcd02")), []),
         "not listed": (listing(member("etcd09")), []),
         "quorum has data": (
             three(down, fresh("etcd03")),
@@ -211,7 +211,7 @@ LOST = [("etcd01", "data-lost", STATUS_HINT)]
         ),
         "minority has data": (
             three(fresh, down()),
-            [(name, "data-maybe-lost", STATUS_HINT) for name in NAMES[1:]],
+            [(name, "data-maybe-lost", STATUS_HINT) for name in NAMES[::2]],
         ),
     }
 )
@@ -221,12 +221,12 @@ def test_empty_host_is_refused_if_it_may_have_voted(facts, expected: Expected) -
 
 @cases(
     {
-        "minority": (three(down, damaged("etcd01")), []),
+        "minority": (three(down, damaged("etcd02")), []),
         "minority of five": (three(damaged, down(conf=FIVE)), []),
         "quorum responds": (three(damaged, serving()), []),
         "majority": (
             three(damaged, down()),
-            [(name, "data-damaged", STATUS_HINT) for name in NAMES[1:]],
+            [(name, "data-damaged", STATUS_HINT) for name in NAMES[::2]],
         ),
     }
 )
@@ -236,8 +236,8 @@ def test_damaged_majority_is_refused(facts, expected: Expected) -> None:
 
 @cases(
     {
-        "quorum is intact": (three(down, fresh()), ["etcd01"]),
-        "one is damaged": (three(down, fresh(), damaged("etcd02")), []),
+        "quorum is intact": (three(down, fresh()), ["etcd02"]),
+        "one is damaged": (three(down, fresh(), damaged("etcd01")), []),
         "two of five": (three(lambda name: down(name, conf=FIVE), fresh()), []),
     }
 )
@@ -250,7 +250,7 @@ NO_QUORUM = "stays-without-quorum"
 
 @cases(
     {
-        "one other runs": (three(down, serving("etcd02")), []),
+        "one other runs": (three(down, serving("etcd01")), []),
         "no other runs": (
             three(down, serving()),
             [("", NO_QUORUM, "start the others")],
@@ -262,4 +262,4 @@ NO_QUORUM = "stays-without-quorum"
     }
 )
 def test_start_that_cannot_reach_a_quorum_is_refused(facts, expected: Expected) -> None:
-    check(data.quorum_unreachable(CONFIG, facts, "etcd01", 3), expected)
+    check(data.quorum_unreachable(CONFIG, facts, "etcd02", 3), expected)

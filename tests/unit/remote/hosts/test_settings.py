@@ -42,7 +42,9 @@ def refused(facts: Any, values: dict[str, Any], **cluster: Any) -> list[str]:
         ("http://192.0.2.11:2381", "23"),
         ("http://metrics.example.net:2381", "123"),
         ("http://127.0.0.1:80", "123"),
-        ("http://0.0.0.0:2379", "123"),
+        ("http://0.0.0.0:2379", "1"),
+        ("http://0.0.0.0:2479", "2"),
+        ("http://0.0.0.0:2580", "3"),
         ("http://0.0.0.0:2381,http://127.0.0.1:2381", "123"),
     ],
 )
@@ -53,7 +55,7 @@ def test_unusable_listen_address_is_refused(urls: str, members: str) -> None:
 
 def test_an_address_that_a_member_listens_on_already_is_not_refused() -> None:
     urls = "http://192.0.2.99:2381"
-    facts = {"etcd01": serving(running={"ETCD_LISTEN_METRICS_URLS": urls})}
+    facts = {"etcd01": serving("etcd01", running={"ETCD_LISTEN_METRICS_URLS": urls})}
     assert refused(facts, {METRICS: urls}) == []
 
 
@@ -75,7 +77,7 @@ def test_a_new_quota_must_hold_the_data() -> None:
     assert refused(three(with_database), {QUOTA: 8192}) == ["exceeds-quota"]
     assert refused(three(with_database), {QUOTA: "5MiB"}) == []
     assert refused(three(fresh), {QUOTA: 8}) == ["exceeds-quota"]
-    stopped = {"etcd01": fresh(data="wal", database_size=4 * MIB)}
+    stopped = {"etcd01": fresh("etcd01", data="wal", database_size=4 * MIB)}
     assert refused(stopped, {QUOTA: "2MiB"}) == ["exceeds-quota"]
 
 
@@ -101,9 +103,10 @@ def test_paths_outside_the_unit_sandbox_are_refused(values: dict[str, str]) -> N
 def edits(conf: str = "", unit: str = "", **cluster: Any) -> list[str]:
     """Return the drift reported for a host whose files have these extra lines."""
     ours = config(**cluster)
-    want = DesiredHost(ours, ours.member("etcd01"), serving(), TOKEN)
-    text = desired.unit(ours, serving()).decode()
+    want = DesiredHost(ours, ours.member("etcd01"), serving("etcd01"), TOKEN)
+    text = desired.unit(ours, serving("etcd01")).decode()
     facts = serving(
+        "etcd01",
         conf=parse_conf(desired.etcd_conf(want).decode() + conf),
         unit_text=text.replace("[Install]", f"{unit}\n[Install]"),
     )
@@ -128,7 +131,7 @@ def test_a_setting_is_shown_with_its_value_and_the_command_that_keeps_it() -> No
 
 def test_a_setting_that_was_edited_in_place_is_shown() -> None:
     ours = config(settings={"max-wals": 3})
-    want = DesiredHost(ours, ours.member("etcd01"), serving(), TOKEN)
+    want = DesiredHost(ours, ours.member("etcd02"), serving(), TOKEN)
     conf = parse_conf(desired.etcd_conf(want).decode()) | {"ETCD_MAX_WALS": "9"}
     facts = serving(conf=conf, paths={paths.CONF: replace(path(), is_ours=False)})
     (reason,) = config_drift.in_file(ours, facts, paths.CONF)

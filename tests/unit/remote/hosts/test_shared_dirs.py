@@ -48,7 +48,9 @@ def test_mask_of_an_acl_is_never_widened(mode, before, after):
 @pytest.mark.parametrize(("was_adopted", "mode"), [(True, 0o750), (False, 0o755)])
 def test_only_an_adopted_cluster_keeps_its_directories_private(was_adopted, mode):
     private = PathFact("directory", 0o700, "root:root")
-    facts = serving(paths=dict.fromkeys([paths.CONF_DIR, paths.RELEASES], private))
+    facts = serving(
+        "etcd01", paths=dict.fromkeys([paths.CONF_DIR, paths.RELEASES], private)
+    )
     target = desired.DesiredHost(
         config(), config().member("etcd01"), facts, TOKEN, was_adopted=was_adopted
     )
@@ -58,7 +60,7 @@ def test_only_an_adopted_cluster_keeps_its_directories_private(was_adopted, mode
 
 def test_member_that_is_replaced_on_its_host_keeps_the_permissions():
     private = PathFact("directory", 0o750, "etcd:postgres")
-    before = serving(paths={paths.CONF_DIR: private, paths.GUARD: path()})
+    before = serving("etcd01", paths={paths.CONF_DIR: private, paths.GUARD: path()})
     facts = clean_host.facts_after(before)
     target = desired.DesiredHost(
         config(), config().member("etcd01"), facts, TOKEN, was_adopted=True

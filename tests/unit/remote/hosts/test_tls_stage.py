@@ -294,7 +294,7 @@ def test_unfinished_change_is_described_with_the_next_step(
 def test_corrected_peer_urls_looks_up_the_member_by_id() -> None:
     """The member's position in the list must not matter."""
     other = member("etcd02", peer_urls=("http://192.0.2.12:2380",))
-    facts = at(TLS)
+    facts = at(TLS, "etcd01")
     assert number("etcd01") != other.id
     assert not tls_stage.corrected_peer_urls(
         replace(

@@ -90,7 +90,10 @@ def member(
         for path, pem in cas(loaded or files).items()
     }
     return serving(
-        ca_files=cas(files), running={**serving().running, **read_by_etcd}, **known
+        "etcd01",
+        ca_files=cas(files),
+        running={**serving("etcd01").running, **read_by_etcd},
+        **known,
     )
 
 

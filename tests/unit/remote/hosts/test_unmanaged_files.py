@@ -32,7 +32,7 @@ from tests.support.builders.keystore import make_ca, make_leaves
 NOW = datetime.now(UTC)
 YEAR = timedelta(days=365)
 COMPANY = CA.create("Company", "ecdsa-p256", YEAR, NOW)
-MEMBER = config().member("etcd01")
+MEMBER = config().member("etcd02")
 
 
 def create_store(directory: Path) -> Keystore:
@@ -102,7 +102,7 @@ def test_upkeep_replaces_a_certificate_only_if_that_is_safe(
     result: str,
 ) -> None:
     issuer = ca or issued()[0]
-    request = LeafRequest("server", "etcd01", names)
+    request = LeafRequest("server", "etcd02", names)
     pair = issuer.issue(request, "ecdsa-p256", YEAR, NOW - timedelta(days=days_old))
     assert outcome(paths.SERVER, pair.certificate_pem, is_ours=is_ours) == result
 
@@ -133,7 +133,7 @@ def found_on(target: DesiredHost, now: datetime = NOW) -> list[tuple[str, bool]]
     """Return the path of each unmanaged file, and whether replacing it locks out."""
     found = unmanaged_files.find(target, now)
     for file in found:
-        assert file.reason.host == "etcd01"
+        assert file.reason.host == "etcd02"
         assert file.path in file.reason.message
         assert file.reason.hint
     return [(file.path, file.locks_out) for file in found]
@@ -250,7 +250,7 @@ def test_removing_a_ca_locks_out_only_if_it_was_added_by_hand(
 def test_replaced_certificate_is_kept_until_it_expires(
     name: str, ca: CA | None, names: tuple[str, ...], locks_out: bool
 ) -> None:
-    request = LeafRequest("server", "etcd01", names)
+    request = LeafRequest("server", "etcd02", names)
     pem = (ca or issued()[0]).issue(request, "ecdsa-p256", YEAR, NOW)
     target = with_path(deployed(), name, **EDITED)
     target = with_facts(target, certificates={name: pem.certificate_pem.decode()})
@@ -261,7 +261,7 @@ def test_replaced_certificate_is_kept_until_it_expires(
 
 def with_server_certificate(*names: str) -> DesiredHost:
     """Return a host whose certificate was replaced by one from the cluster's CA."""
-    request = LeafRequest("server", "etcd01", names)
+    request = LeafRequest("server", "etcd02", names)
     pem = issued()[0].issue(request, "ecdsa-p256", YEAR, NOW).certificate_pem
     target = with_path(deployed(), paths.SERVER, **EDITED)
     return with_facts(target, certificates={paths.SERVER: pem.decode()})

@@ -141,16 +141,16 @@ def running(
         if key in more
     }
     said = view(name, status=status(name, version=VERSION))
-    if scheme == "http":
-        plain = [
-            replace(
-                member(peer),
-                peer_urls=(f"http://{address(peer)}:2380",),
-                client_urls=(f"http://{address(peer)}:2379",),
-            )
-            for peer in NAMES
-        ]
-        said = replace(said, members=tuple(plain))
+    # The guide uses the default ports on every host.
+    listed = [
+        replace(
+            member(peer),
+            peer_urls=(f"{scheme}://{address(peer)}:2380",),
+            client_urls=(f"{scheme}://{address(peer)}:2379",),
+        )
+        for peer in NAMES
+    ]
+    said = replace(said, members=tuple(listed))
     usual = RunningMember(
         **vars(process(guide(name, scheme, **more), **dict(of))),
         host=address(name),

@@ -197,15 +197,19 @@ MEMBERS: dict[str, tuple[RunningMember, str]] = {
         "is not healthy: it does not report its status and members",
     ),
     "too old": (
-        running(view=view(status=status(version="3.3.10"))),
+        running(view=view("etcd01", status=status("etcd01", version="3.3.10"))),
         "runs etcd 3.3.10",
     ),
     "too new": (
-        running(view=view(status=status(version=UNSUPPORTED))),
+        running(view=view("etcd01", status=status("etcd01", version=UNSUPPORTED))),
         f"runs etcd {UNSUPPORTED}",
     ),
     "an alpha": (
-        running(view=view(status=status(version=f"{UNSUPPORTED}-alpha.0"))),
+        running(
+            view=view(
+                "etcd01", status=status("etcd01", version=f"{UNSUPPORTED}-alpha.0")
+            )
+        ),
         f"runs etcd {UNSUPPORTED}-alpha.0",
     ),
     "force-new-cluster": (
@@ -418,9 +422,11 @@ def test_a_symlink_is_reported_and_not_followed(tmp_path: Path, link: str) -> No
 def listed(**known: Any) -> View:
     """Return etcd01's view, with these fields in the member list entry of etcd03."""
     return view(
-        status=status(version=VERSION),
+        "etcd01",
+        status=status("etcd01", version=VERSION),
         members=tuple(
-            replace(member(n), **(known if n == "etcd03" else {})) for n in NAMES
+            replace(entry, **(known if entry.name == "etcd03" else {}))
+            for entry in running().view.members
         ),
     )
 
@@ -457,7 +463,10 @@ CLUSTERS: dict[str, tuple[list[RunningMember], list[str]]] = {
     "two minor releases": (
         three(
             running(
-                "etcd03", view=view("etcd03", status=status("etcd03", version="3.6.16"))
+                "etcd03",
+                view=replace(
+                    running("etcd03").view, status=status("etcd03", version="3.6.16")
+                ),
             )
         ),
         [

@@ -50,7 +50,7 @@ def files_lasting(lifetime: timedelta) -> dict[str, bytes]:
 def test_lifetime_is_shortened_only_by_the_operator(
     found: timedelta, old: str, leaf: timedelta, ca: timedelta
 ) -> None:
-    cluster = three(files=files_lasting(found)), config().members
+    cluster = three(files=files_lasting(found)), config(uniform=True).members
     text, new = config_yaml.describe(ExistingConfig(FILE, old), *cluster)
     assert (new.pki.leaf_lifetime, new.pki.ca_lifetime) == (leaf, ca)
     assert parse_config(text, FILE) == new and old in text
@@ -60,7 +60,7 @@ def test_lifetime_is_shortened_only_by_the_operator(
 def test_lifetime_from_init_does_not_shorten_longer_certificates() -> None:
     old = ExistingConfig(FILE, "pki: {leaf_lifetime: 87600h}\n")
     running = three(files=files_lasting(100 * YEAR))
-    _, new = config_yaml.describe(old, running, config().members)
+    _, new = config_yaml.describe(old, running, config(uniform=True).members)
     assert new.pki.leaf_lifetime == 100 * YEAR
 
 

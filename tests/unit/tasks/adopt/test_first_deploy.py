@@ -33,6 +33,7 @@ from tests.support.builders.cluster_state import (
     TOKEN,
     config,
     fresh,
+    layout,
     number,
     path,
     serving,
@@ -94,7 +95,8 @@ def adopted(name: str = "etcd01", **known: Any) -> HostFacts:
         executable="/usr/bin/etcd",
         data="wal",
         view=view(name),
-        listeners=(Listener(2379, 700, "etcd"),),
+        wal_path=layout(name).wal_dir,
+        listeners=(Listener(layout(name).client_port, 700, "etcd"),),
         paths={f"{paths.BIN_DIR}/etcd": path()},
     )
     return replace(usual, **known)
@@ -223,17 +225,17 @@ def test_only_the_release_is_installed_before_the_restart() -> None:
     ]
     assert early == [Directory(paths.RELEASES, 0o755), Release("3.6.16")]
     pair = Change(File(paths.SERVER, b"x", 0o600), "changed")
-    assert _may_precede_restart(pair, [pair], serving())
+    assert _may_precede_restart(pair, [pair], serving("etcd01"))
     assert not _may_precede_restart(pair, [pair], want.facts)
 
 
 def test_a_deployed_member_is_not_taken_over() -> None:
-    want = DesiredHost(config(), config().member("etcd01"), serving(), TOKEN)
+    want = DesiredHost(config(), config().member("etcd01"), serving("etcd01"), TOKEN)
     assert not any(
         isinstance(resource, Takeover) for resource in desired.configure(want)
     )
     assert isinstance(desired.configure(want)[0], User)
-    assert Takeover().why(serving()) == ""
+    assert Takeover().why(serving("etcd01")) == ""
 
 
 @pytest.mark.parametrize(
@@ -298,11 +300,11 @@ def guard(
 
 
 def test_only_an_adopted_cluster_gets_the_guard() -> None:
-    assert guard(serving()) == ""
+    assert guard(serving("etcd01")) == ""
     assert f"ExecStart=\nExecStart={paths.CURRENT}/etcd\n" in guard(adopted())
-    assert guard(serving(paths={paths.GUARD: path()})) == guard(adopted())
+    assert guard(serving("etcd01", paths={paths.GUARD: path()})) == guard(adopted())
     # The host has left an adopted cluster, and joined one that etcdops set up.
-    assert guard(serving(paths={paths.TAKEN_OVER: path()})) == ""
+    assert guard(serving("etcd01", paths={paths.TAKEN_OVER: path()})) == ""
 
 
 def test_member_that_joins_an_adopted_cluster_gets_the_guard() -> None:

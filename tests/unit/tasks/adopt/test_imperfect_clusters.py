@@ -26,13 +26,18 @@ def plan(members: list[RunningMember], text: str = "") -> adopt.Adoption:
 
 @pytest.mark.parametrize("alarms", ["NOSPACE", "CORRUPT", "NOSPACE CORRUPT"])
 def test_only_nospace_may_fail_the_health_check(alarms: str) -> None:
-    member = running(view=view(healthy=False, error=f"Active Alarm(s): {alarms}"))
+    member = running(
+        view=view("etcd01", healthy=False, error=f"Active Alarm(s): {alarms}")
+    )
     assert bool(preflight.member_refusals(member)) == ("CORRUPT" in alarms)
 
 
 def test_space_is_advised_if_only_the_status_reports_the_alarm() -> None:
-    full = status(version="3.4.23", errors=("alarm NOSPACE on etcd01",))
-    assert "inv space" in plan([running(view=view(status=full))]).alarm_hints["NOSPACE"]
+    full = status("etcd01", version="3.4.23", errors=("alarm NOSPACE on etcd01",))
+    assert (
+        "inv space"
+        in plan([running(view=view("etcd01", status=full))]).alarm_hints["NOSPACE"]
+    )
     assert not plan([running()]).alarm_hints
 
 

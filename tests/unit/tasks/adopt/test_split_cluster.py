@@ -19,7 +19,9 @@ from tests.unit.tasks.adopt.found_etcd import running
 
 def alone(name: str, **settings: str | None) -> RunningMember:
     own = status(name, cluster_id=number(name))
-    return running(name, view=view(status=own, members=(member(name),)), **settings)
+    return running(
+        name, view=view("etcd01", status=own, members=(member(name),)), **settings
+    )
 
 
 def test_complete_cluster_is_not_suspected() -> None:

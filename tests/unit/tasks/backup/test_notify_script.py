@@ -38,7 +38,7 @@ def notify(
         (place / name).symlink_to(f"/usr/bin/{name}")
     (place / "journal").write_text(JOURNAL)
     script, _ = backup_units.notifications(
-        config_with_schedule(notify=section), serving()
+        config_with_schedule(notify=section), serving("etcd01")
     )
     # The script contains secrets.
     assert (script.path, script.mode, script.owner) == (

@@ -80,7 +80,7 @@ def host(files: MemberPki, loaded: MemberPki | None = None, **known: Any) -> Hos
 
     Its member has loaded the CAs of ``loaded``, which defaults to ``files``.
     """
-    facts = serving()
+    facts = serving("etcd01")
     on_disk = {}
     for resource in distribute(
         DesiredHost(config(), config().members[0], facts, TOKEN, files)
@@ -104,13 +104,18 @@ def host(files: MemberPki, loaded: MemberPki | None = None, **known: Any) -> Hos
         for where, pem in bundles.items()
     }
     return serving(
-        **{"paths": on_disk, "running": {**facts.running, **running}, **known}
+        **{
+            "name": "etcd01",
+            "paths": on_disk,
+            "running": {**facts.running, **running},
+            **known,
+        }
     )
 
 
 OLD, BOTH, NEW = pki("old"), pki("old", "new"), pki("new", leaves="new")
 ISSUED = pki("old", "new", leaves="new")
-STOPPED = {"running": {}, "unit": serving().unit.__class__()}
+STOPPED = {"running": {}, "unit": serving("etcd01").unit.__class__()}
 
 CASES: dict[str, tuple[RolloverStage, MemberPki, list[HostFacts], str]] = {
     "begun": (
@@ -568,7 +573,7 @@ LAST_LINES = [SEND_CAS + RESTART, "here  set the old CAs aside in pki"]
 def test_plan_lists_every_file_that_is_replaced(external: CA | None, line: str) -> None:
     task = rotation("", OLD, [])
     task.external = external
-    facts = HostResults({"etcd01": serving()})
+    facts = HostResults({"etcd01": serving("etcd01")})
     changes = [text for text in plan_lines(task.steps(facts)) if "  " in text]
     assert changes == [
         "here  create pki/next/peer-ca.pem, and add it to peer-ca.pem alongside the"
@@ -624,7 +629,9 @@ def test_certificates_from_another_copy_are_recorded_before_they_are_replaced(
 ) -> None:
     """They could otherwise not be revoked while the old CAs are still trusted."""
     other = COMPANY.issue(LeafRequest("client", "root"), "ecdsa-p256", YEAR, NOW)
-    facts = serving(certificates={paths.CLIENT: other.certificate_pem.decode()})
+    facts = serving(
+        "etcd01", certificates={paths.CLIENT: other.certificate_pem.decode()}
+    )
     single.facts = lambda: HostResults({"etcd01": facts})
     Rotation(single.run)._refresh_changes()
     (serial,) = revocation.serials_of(other.certificate_pem)

@@ -70,19 +70,23 @@ def plan(
     [
         (
             LOST,
-            at(BOTH),
+            at(BOTH, "etcd01"),
             (
                 "not healthy after restarting etcd01: etcd02: no route; etcd03 not"
                 " changed"
             ),
         ),
-        (LOST, at(PLAIN), "given up"),
-        (LOST, at(BOTH, view=View(error="etcd is not responding")), "given up"),
+        (LOST, at(PLAIN, "etcd01"), "given up"),
+        (
+            LOST,
+            at(BOTH, "etcd01", view=View(error="etcd is not responding")),
+            "given up",
+        ),
         (LOST, HostError("cannot be reached"), "given up"),
-        (HostError("did not start"), at(BOTH), "given up"),
+        (HostError("did not start"), at(BOTH, "etcd01"), "given up"),
         (
             LockLost("another run has it"),
-            at(BOTH),
+            at(BOTH, "etcd01"),
             (
                 "another run has it; etcd01 was being restarted, and may be down;"
                 " etcd03 not changed"
@@ -118,7 +122,12 @@ def test_member_is_rolled_back_only_if_its_new_stage_fails(
 
 
 @pytest.mark.parametrize(
-    ("answer", "restarts"), [(at(PLAIN), 0), (at(BOTH), 1), (at(PLAIN, view=View()), 1)]
+    ("answer", "restarts"),
+    [
+        (at(PLAIN, "etcd01"), 0),
+        (at(BOTH, "etcd01"), 1),
+        (at(PLAIN, "etcd01", view=View()), 1),
+    ],
 )
 def test_rollback_restarts_a_member_only_if_needed(
     monkeypatch: pytest.MonkeyPatch, answer: HostFacts, restarts: int
@@ -176,7 +185,11 @@ def test_plan_lists_the_cleanup_after_an_interrupted_change(
     here = plan(goal=PLAIN)
     assert plan_lines(here.steps()) == []
     changed_file = at(PLAIN, "etcd02", conf=at(BOTH, "etcd02").conf)
-    facts = {**here.facts, "etcd01": at(PLAIN, dialled="https"), "etcd02": changed_file}
+    facts = {
+        **here.facts,
+        "etcd01": at(PLAIN, "etcd01", dialled="https"),
+        "etcd02": changed_file,
+    }
     assert plan_lines(replace(here, facts=HostResults(facts)).steps()) == [
         "etcd01  etcdctl member update --peer-urls=http://192.0.2.11:2380",
         "etcd02  etcd.conf",
@@ -312,7 +325,7 @@ BY_CHANCE = (
 def test_release_is_refused_if_it_cannot_serve_both_schemes(
     stage: TlsStage, version: str, runs: str, said: list[str]
 ) -> None:
-    facts = at(stage, executable=f"/opt/etcd/{runs}/etcd")
+    facts = at(stage, "etcd01", executable=f"/opt/etcd/{runs}/etcd")
     known = config(version, tls=stage >= PEERS)
     assert [
         reason.message for reason in preflight.host.http_is_unreliable(version, facts)
@@ -341,11 +354,11 @@ def test_move_is_refused_between_plain_http_and_tls(stage: TlsStage) -> None:
 def test_hint_for_a_wrong_peer_url_has_the_etcdctl_command() -> None:
     (reason,) = preflight.tls.peer_scheme_mismatch(at(BOTH, dialled="https"))
     assert reason.hint.endswith(
-        ": `inv etcdctl member update 1 --peer-urls=http://192.0.2.11:2380`"
+        ": `inv etcdctl member update 2 --peer-urls=http://192.0.2.12:2480`"
     )
     (reason,) = preflight.tls.peer_scheme_mismatch(at(PEERS, dialled="http"))
     assert reason.hint.endswith(
-        ": `inv etcdctl member update 1 --peer-urls=https://192.0.2.11:2380`"
+        ": `inv etcdctl member update 2 --peer-urls=https://192.0.2.12:2480`"
     )
 
 
@@ -364,15 +377,15 @@ def test_new_member_uses_the_peer_schemes_of_the_member_list() -> None:
     )
     assert (
         parse_conf(desired.etcd_conf(want).decode())["ETCD_INITIAL_CLUSTER"]
-        == "etcd01=https://192.0.2.11:2380,etcd02=http://192.0.2.12:2380,etcd03=https://192.0.2.13:2380"
+        == "etcd01=https://192.0.2.11:2380,etcd02=http://192.0.2.12:2480,etcd03=https://192.0.2.13:2580"
     )
     members = (
         member("etcd01"),
-        member("etcd02", peer_urls=("http://192.0.2.12:2380",)),
+        member("etcd02", peer_urls=("http://192.0.2.12:2480",)),
         member("etcd03"),
     )
     facts = {
-        "etcd01": at(PEERS),
+        "etcd01": at(PEERS, "etcd01"),
         "etcd02": at(BOTH, "etcd02"),
         "etcd03": fresh("etcd03"),
     }

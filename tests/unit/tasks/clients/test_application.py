@@ -13,7 +13,7 @@ from etcdops.tasks.clients import application
 from etcdops.tasks.clients.application import PROGRAMS, Application
 from tests.support.builders.cluster_state import config
 
-URLS = [f"https://192.0.2.{number}:2379" for number in (11, 12, 13)]
+URLS = ["https://192.0.2.11:2379", "https://192.0.2.12:2479", "https://192.0.2.13:2579"]
 HOSTS = [url.removeprefix("https://") for url in URLS]
 HOSTILE = '/a "b" {{ c }}: #\\$`/'
 
@@ -178,7 +178,7 @@ def test_the_gateway_may_have_a_port_of_its_own(program: str, port: int) -> None
     made = Application(name="app", prefix="/a/", program=program)
     ours = config(settings=settings)
     written = texts(application.files(ours, Path("app"), made, "", False))
-    urls = [url.replace("2379", str(port)) for url in URLS]
+    urls = URLS if program == "env" else [f"{url[:-4]}{port}" for url in URLS]
     assert written["endpoints"] == ",".join(urls) + "\n"
     assert all(
         str(port) in line

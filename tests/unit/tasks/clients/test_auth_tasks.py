@@ -179,8 +179,8 @@ def test_authentication_changes_only_if_healthy_and_confirmed(
 
 def test_full_database_does_not_prevent_turning_authentication_off(etcd) -> None:
     etcd.on = True
-    full = view(healthy=False, error="Active Alarm(s): NOSPACE")
-    etcd.facts["etcd01"] = serving(view=full)
+    full = view("etcd01", healthy=False, error="Active Alarm(s): NOSPACE")
+    etcd.facts["etcd01"] = serving("etcd01", view=full)
     auth.auth_disable(etcd.run)
     assert etcd.log == ["etcd01 auth disable"]
     etcd.run.announce.assert_called_once_with(ClientImpact.INTERRUPTION)

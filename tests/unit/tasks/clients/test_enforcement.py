@@ -31,7 +31,7 @@ from tests.support.builders.cluster_state import config, serving
 from tests.support.builders.keystore import make_ca
 from tests.support.builders.runs import build_run
 
-HEALTHY = serving()
+HEALTHY = serving("etcd01")
 
 
 class Cluster:

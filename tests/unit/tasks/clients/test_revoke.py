@@ -384,10 +384,12 @@ def test_revoke_is_refused_if_the_ports_cannot_be_tested(fake: Cluster) -> None:
 def test_revoke_is_refused_only_if_the_deploy_cannot_make_a_restart_safe(
     fake: Cluster,
 ) -> None:
-    fake.facts = three(serving, serving(next_start=RestartState(is_masked=True)))
+    fake.facts = three(
+        serving, serving("etcd01", next_start=RestartState(is_masked=True))
+    )
     assert fake.refusals() == ["would-not-start"]
     repairable = RestartState(kind="own", missing=("/etc/etcd/etcd.conf",))
-    fake.facts = three(serving, serving(next_start=repairable))
+    fake.facts = three(serving, serving("etcd01", next_start=repairable))
     revoke.revoke(fake.run, "shop")
 
 

@@ -34,12 +34,14 @@ from tests.support.builders.cluster_state import (
     NAMES,
     VERSION,
     address,
+    client_url,
     config,
     cut_short,
     fresh,
     hanging,
     identity,
     member,
+    peer_url,
     serving,
     silent,
     status,
@@ -58,12 +60,10 @@ WAITING = UnitFact("activating", pid=700)
 def plain(name: str) -> HostFacts:
     """Return a member that serves plain http, with settings unlike config.yaml's."""
     running = {
-        "ETCD_LISTEN_CLIENT_URLS": f"http://{address(name)}:2379",
+        "ETCD_LISTEN_CLIENT_URLS": client_url(name, "http"),
         "ETCDOPS_STARTED_WITH": "0",
     }
-    members = tuple(
-        member(peer, peer_urls=(f"http://{address(peer)}:2380",)) for peer in NAMES
-    )
+    members = tuple(member(peer, peer_urls=(peer_url(peer, "http"),)) for peer in NAMES)
     return serving(name, running=running, view=view(name, members=members))
 
 
@@ -226,9 +226,10 @@ def test_single_step_only_warns_about_needed_restarts(
         for line in capsys.readouterr().err.splitlines()
         if line.startswith("warning: ")
     ]
-    (warning,) = warnings
-    assert warning.startswith("warning: etcd01, etcd02, etcd03: etcd still runs")
-    assert warning.endswith("; inv restart")
+    first, with_wal_dir = warnings
+    assert first.startswith("warning: etcd01: etcd still runs")
+    assert with_wal_dir.startswith("warning: etcd02, etcd03: etcd still runs")
+    assert with_wal_dir.endswith("; inv restart")
 
 
 @pytest.mark.parametrize("is_installed", [False, True])
@@ -312,7 +313,11 @@ def test_start_skips_a_member_that_has_lost_its_data(
     down = {
         name: cut_short(name, identity=identity(name)) for name in ("etcd02", "etcd03")
     }
-    facts = {"etcd01": serving(), **down, "etcd03": replace(down["etcd03"], data="")}
+    facts = {
+        "etcd01": serving("etcd01"),
+        **down,
+        "etcd03": replace(down["etcd03"], data=""),
+    }
     with pytest.raises(HostsFailed) as caught:
         start_stop_restart.start(run_with(facts))
     assert log == [("start all but", {"etcd03"})]
@@ -465,7 +470,7 @@ def test_no_member_is_both_started_and_restarted() -> None:
 
 
 def test_unresponsive_member_does_not_count_as_leader() -> None:
-    facts = three(serving, serving("etcd01", view=view(status=None)))
+    facts = three(serving, serving("etcd01", view=view("etcd01", status=None)))
     assert list(members_to_restart(facts, dict.fromkeys(NAMES, "unit"))) == [
         "etcd01",
         "etcd02",
@@ -473,7 +478,7 @@ def test_unresponsive_member_does_not_count_as_leader() -> None:
     ]
 
 
-@pytest.mark.parametrize("port", [2379, 4001])
+@pytest.mark.parametrize("port", [2479, 2379, 4001])
 def test_closing_a_client_port_is_announced(log: Log, port: int) -> None:
     def listening(name: str) -> HostFacts:
         urls = f"http://{address(name)}:{port},http://[::1]:{port}"
@@ -482,5 +487,7 @@ def test_closing_a_client_port_is_announced(log: Log, port: int) -> None:
 
     announced = set()
     listener = SimpleNamespace(announce=lambda run, effects: announced.update(effects))
-    deploy.deploy(run_with(three(listening), dry_run=True, listener=listener))
-    assert (ClientImpact.CLOSED_PORT in announced) == (port != 2379)
+    deploy.deploy(
+        run_with(three(plain, listening("etcd02")), dry_run=True, listener=listener)
+    )
+    assert (ClientImpact.CLOSED_PORT in announced) == (port != 2479)

@@ -85,6 +85,7 @@ def test_a_member_that_systemd_is_starting_is_waited_for(start):
 )
 def test_member_stuck_after_a_partial_upgrade_counts_as_down(state, is_down):
     old = serving(
+        "etcd01",
         unit=UnitFact(state, "enabled", pid=700),
         executable=f"{paths.RELEASES}/3.5.30/etcd",
     )
@@ -124,7 +125,7 @@ def test_member_of_the_serving_cluster_starts_next_to_an_old_one(start: Start) -
 
 def test_members_that_have_moved_do_not_count_toward_the_quorum(start: Start) -> None:
     old_address = {"ETCD_INITIAL_ADVERTISE_PEER_URLS": "https://192.0.2.99:2380"}
-    moved = serving("etcd02", conf=serving().conf | old_address, view=silent())
+    moved = serving("etcd02", conf=serving("etcd01").conf | old_address, view=silent())
     assert start(stopped("etcd01"), moved) == [("begin", ["etcd01"])]
 
 
@@ -140,25 +141,25 @@ def start_etcd02(*hosts: HostFacts | HostError) -> None:
 
 
 def test_selected_member_starts_while_another_host_is_down(capsys) -> None:
-    start_etcd02(serving(), stopped("etcd02"), AWAY)
+    start_etcd02(serving("etcd01"), stopped("etcd02"), AWAY)
     assert capsys.readouterr().out == "etcd02  systemctl start etcd\n"
 
 
 def test_selected_member_with_a_disabled_unit_is_reported_as_skipped(capsys) -> None:
     """The unreachable host may have the cluster that has replaced this one."""
     with pytest.raises(Unhealthy, match="etcd02: "):
-        start_etcd02(serving(), DISABLED, AWAY)
+        start_etcd02(serving("etcd01"), DISABLED, AWAY)
     assert "systemctl start" not in capsys.readouterr().out
 
 
 def test_start_fails_if_the_selected_host_is_down() -> None:
     with pytest.raises(HostsFailed):
-        start_etcd02(serving(), AWAY, serving("etcd03"))
+        start_etcd02(serving("etcd01"), AWAY, serving("etcd03"))
 
 
 def test_start_of_one_member_fails_if_another_host_rejects_the_login() -> None:
     with pytest.raises(HostsFailed):
-        start_etcd02(serving(), stopped("etcd02"), HostError("login failed"))
+        start_etcd02(serving("etcd01"), stopped("etcd02"), HostError("login failed"))
 
 
 def test_a_new_member_waits_for_the_others(start: Start) -> None:

@@ -84,7 +84,7 @@ REPLACEMENTS = {
     ("on_host", "content", "is_replaced"), REPLACEMENTS.values(), ids=REPLACEMENTS
 )
 def test_only_replaced_content_changes_trust(file, on_host, content, is_replaced):
-    facts = serving(paths={file: on_host} if on_host else {})
+    facts = serving("etcd01", paths={file: on_host} if on_host else {})
     changes = {"etcd01": [Change(File(file, content), "any wording")]}
     hosts = trust_changes.affected_hosts(changes, {"etcd01": facts})
     assert hosts == ["etcd01"] * is_replaced

@@ -62,7 +62,7 @@ def test_settings_without_effect_are_reported(
     settings = parsed(tmp_path, cluster, rest)
     unused = [
         *unused_settings.unused_in_config(settings),
-        *unused_settings.unused_on_hosts(settings, {"etcd01": serving()}),
+        *unused_settings.unused_on_hosts(settings, {"etcd01": serving("etcd01")}),
         *unused_settings.unused_on_control_machine(settings),
     ]
     assert [one.key for one in unused] == keys

@@ -38,21 +38,30 @@ from tests.support.fakes.fleet import FakeFleet
 
 pytestmark = pytest.mark.usefixtures("no_dependents")
 
-OURS = replace(serving(), unit_text="# Written by etcdops\n")
+OURS = replace(serving("etcd01"), unit_text="# Written by etcdops\n")
 CASES = {
-    "an empty host": (fresh(), False),
+    "an empty host": (fresh("etcd01"), False),
     "our member": (OURS, False),
     "it runs without our variables": (replace(OURS, running={}), True),
-    "another unit": (fresh(paths={paths.UNIT: path()}, unit_text="[Unit]\n"), True),
-    "a container": (fresh(listeners=(Listener(2379, 77, "etcd"),)), True),
-    "another program": (fresh(listeners=(Listener(2379, 77, "nginx"),)), False),
-    "another unit with our files": (
-        fresh(paths={paths.UNIT: path(), paths.TRUST: path()}),
+    "another unit": (
+        fresh("etcd01", paths={paths.UNIT: path()}, unit_text="[Unit]\n"),
         True,
     ),
-    "only the certificates of another": (fresh(paths={paths.CLIENT_CA: path()}), True),
+    "a container": (fresh("etcd01", listeners=(Listener(2379, 77, "etcd"),)), True),
+    "another program": (
+        fresh("etcd01", listeners=(Listener(2379, 77, "nginx"),)),
+        False,
+    ),
+    "another unit with our files": (
+        fresh("etcd01", paths={paths.UNIT: path(), paths.TRUST: path()}),
+        True,
+    ),
+    "only the certificates of another": (
+        fresh("etcd01", paths={paths.CLIENT_CA: path()}),
+        True,
+    ),
     "only our certificates": (
-        fresh(paths={paths.CLIENT_CA: path(), paths.TRUST: path()}),
+        fresh("etcd01", paths={paths.CLIENT_CA: path(), paths.TRUST: path()}),
         False,
     ),
 }
@@ -192,13 +201,21 @@ ACTIONS = {
         ["back up stopped", "remove etcd01", "delete etcd01"],
     ),
     "member without data": (stopped(data=""), Leftovers(), ["remove etcd01"]),
-    "data without our files": (fresh(data="wal"), Leftovers(), []),
-    "empty host": (fresh(), Leftovers(), []),
-    "release": (fresh(), Leftovers(installed=(RELEASE,)), ["uninstall etcd01"]),
-    "set-aside data": (fresh(), Leftovers(data=(ASIDE,)), ["delete etcd01"]),
-    "scheduled backups": (fresh(), Leftovers(backups="/srv"), ["delete etcd01"]),
-    "account": (fresh(), Leftovers(account="etcd"), ["delete etcd01"]),
-    "files of others": (fresh(), Leftovers(of_others=(ASIDE,), other="/etc/etcd"), []),
+    "data without our files": (fresh("etcd01", data="wal"), Leftovers(), []),
+    "empty host": (fresh("etcd01"), Leftovers(), []),
+    "release": (fresh("etcd01"), Leftovers(installed=(RELEASE,)), ["uninstall etcd01"]),
+    "set-aside data": (fresh("etcd01"), Leftovers(data=(ASIDE,)), ["delete etcd01"]),
+    "scheduled backups": (
+        fresh("etcd01"),
+        Leftovers(backups="/srv"),
+        ["delete etcd01"],
+    ),
+    "account": (fresh("etcd01"), Leftovers(account="etcd"), ["delete etcd01"]),
+    "files of others": (
+        fresh("etcd01"),
+        Leftovers(of_others=(ASIDE,), other="/etc/etcd"),
+        [],
+    ),
 }
 
 

@@ -29,10 +29,12 @@ from tests.support.builders.cluster_state import (
     CLUSTER_ID,
     NAMES,
     TOKEN,
+    client_url,
     config,
     cut_short,
     identity,
     path,
+    peer_url,
     serving,
     silent,
     status,
@@ -264,8 +266,8 @@ def test_manifest_describes_the_whole_cluster(cluster, tls, scheduled) -> None:
         RecordedMember(
             id_,
             f"etcd0{number}",
-            (f"{scheme}://192.0.2.1{number}:2380",),
-            (f"{scheme}://192.0.2.1{number}:2379",),
+            (peer_url(f"etcd0{number}", scheme),),
+            (client_url(f"etcd0{number}", scheme),),
         )
         for number, id_ in enumerate(["1", "2", ""], 1)
     ]
@@ -388,7 +390,7 @@ def test_cluster_that_has_moved_is_recognized_by_its_id(
 
 def test_member_without_data_needs_no_second_backup(cluster, live, monkeypatch) -> None:
     live.old = OldCluster(three(serving, serving(data="")))
-    marks = dict.fromkeys(NAMES[1:], SimpleNamespace(revision=8))
+    marks = dict.fromkeys(NAMES[::2], SimpleNamespace(revision=8))
     monkeypatch.setattr(rollback, "read_data_mark", lambda host: marks[host.name])
     live.store_running()
     live.store_stopped()

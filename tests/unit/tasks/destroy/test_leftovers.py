@@ -20,7 +20,7 @@ def host(report: str = "") -> SimpleNamespace:
         calls.append(arguments)
         return SimpleNamespace(stdout=report)
 
-    return SimpleNamespace(member=CONFIG.members[0], run=run, calls=calls)
+    return SimpleNamespace(member=CONFIG.member("etcd02"), run=run, calls=calls)
 
 
 @pytest.mark.parametrize(
@@ -39,11 +39,11 @@ def test_script_receives_the_directories_and_identity_of_the_cluster(
         (
             host_scripts.HOST_REMAINS,
             step,
-            "/var/lib/etcd",
+            "/srv/data2",
             "/var/backups/etcd",
             "etcd-cluster",
             "://192.0.2.11:2380\n://192.0.2.11:2379\n"
-            "://192.0.2.12:2380\n://192.0.2.12:2379",
+            "://192.0.2.12:2480\n://192.0.2.12:2479",
         )
     ]
 

@@ -35,7 +35,7 @@ def answer(*rows: str) -> HostInspection:
     """Parse rows of space-separated fields; '_' stands for a space within a field."""
     return parse(
         Report("\n".join(row.replace(" ", "\t").replace("_", " ") for row in rows)),
-        fresh(),
+        fresh("etcd01"),
     )
 
 
@@ -56,7 +56,7 @@ def test_host_report_is_parsed() -> None:
 
 def test_empty_report_fields_are_accepted() -> None:
     host = answer("hostname h", "account ", "restarts ", "filesystem ")
-    assert host == HostInspection(**vars(fresh()), hostname="h")
+    assert host == HostInspection(**vars(fresh("etcd01")), hostname="h")
 
 
 @pytest.mark.parametrize(

@@ -458,7 +458,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "machine",
         hosts(
             fresh("etcd02", boot_id="boot-of-etcd01", addresses=BOTH),
-            fresh(addresses=BOTH),
+            fresh("etcd01", addresses=BOTH),
         ),
         [
             "error etcd02: is the same machine as etcd01; each member needs its own"
@@ -851,7 +851,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
                 " list has the wrong scheme in its peer URL; for TLS: inv enable-tls;"
                 " for plain http: inv disable-tls; if another host is lost, both"
                 " refuse: inv etcdctl member update 2"
-                " --peer-urls=http://192.0.2.12:2380"
+                " --peer-urls=http://192.0.2.12:2480"
             ),
             (
                 "warning -: the change to TLS is not finished: the other members still"
@@ -964,7 +964,10 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
     "downgrade has reached a member": (
         "version",
         cluster(
-            healthy("etcd01", view=view("etcd01", status=status(downgrade="3.5.0"))),
+            healthy(
+                "etcd01",
+                view=view("etcd01", status=status("etcd01", downgrade="3.5.0")),
+            ),
             healthy(
                 "etcd02",
                 view=view("etcd02", status=status("etcd02", version="3.5.30")),
@@ -1307,7 +1310,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "served",
         shown(HandshakeResult(OTHER_PAIR)),
         [
-            "warning etcd02: port 2380 serves a different certificate from the one in"
+            "warning etcd02: port 2480 serves a different certificate from the one in"
             " /etc/etcd/ssl/peer.pem: valid from 2026-05-12 to 2026-11-28, days left:"
             " 100; " + READ
         ],
@@ -1316,7 +1319,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "served",
         shown(HandshakeResult(ENDED)),
         [
-            "error etcd02: port 2380 serves a different certificate from the one in"
+            "error etcd02: port 2480 serves a different certificate from the one in"
             " /etc/etcd/ssl/peer.pem: valid from 2025-10-24 to 2026-08-19, days left:"
             " -1; " + READ
         ],
@@ -1327,7 +1330,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             HandshakeResult(trouble="it closed the connection during the TLS handshake")
         ),
         [
-            "warning etcd02: port 2380 did not present a certificate: it closed the"
+            "warning etcd02: port 2480 did not present a certificate: it closed the"
             " connection during the TLS handshake; inv status"
         ],
     ),

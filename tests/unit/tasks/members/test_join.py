@@ -30,6 +30,7 @@ from tests.support import golden_files
 from tests.support.builders.cluster_state import (
     NAMES,
     address,
+    client_url,
     config,
     cut_short,
     fresh,
@@ -37,6 +38,7 @@ from tests.support.builders.cluster_state import (
     interrupted,
     member,
     path,
+    peer_url,
     serving,
     status,
     unstarted,
@@ -53,23 +55,26 @@ pytestmark = pytest.mark.usefixtures("open_ports")
 NEW = Member(name="etcd04", address=address("etcd04"))
 EDIT = Edit(Path("config.yaml"), b"", b"", config())
 FULL = view(
-    "etcd01", healthy=False, error="Active Alarm(s): NOSPACE", members=view().members
+    "etcd01",
+    healthy=False,
+    error="Active Alarm(s): NOSPACE",
+    members=view("etcd01").members,
 )
 
 
 def plain(name: str) -> ClusterMember:
     return member(
         name,
-        peer_urls=(f"http://{address(name)}:2380",),
-        client_urls=(f"http://{address(name)}:2379",),
+        peer_urls=(peer_url(name, "http"),),
+        client_urls=(client_url(name, "http"),),
     )
 
 
 def runs(name: str, **known: Any) -> HostFacts:
     """Return a deployed member without TLS whose initial-cluster setting differs."""
-    url = f"http://{address(name)}"
+    urls = client_url(name, "http"), client_url(name, "http", "127.0.0.1")
     running = {
-        "ETCD_LISTEN_CLIENT_URLS": f"{url}:2379,http://127.0.0.1:2379",
+        "ETCD_LISTEN_CLIENT_URLS": ",".join(urls),
         "ETCDOPS_STARTED_WITH": "0",
     }
     answer = view(name, members=tuple(plain(peer) for peer in NAMES))
@@ -548,7 +553,9 @@ def test_failed_join_removes_its_learner_and_then_cleans_its_host(
 
     def query(*args: object) -> HostResults[View]:
         assert args == (run, [*NAMES])
-        return HostResults({"etcd01": View(), "etcd02": view(members=polls.pop(0))})
+        return HostResults(
+            {"etcd01": View(), "etcd02": view("etcd01", members=polls.pop(0))}
+        )
 
     done = Mock()
     module = "etcdops.tasks.members.join"

@@ -19,6 +19,7 @@ from tests.support.builders.cluster_state import (
     member,
     serving,
     three,
+    view,
 )
 
 OLD, NEW = address("etcd02"), address("etcd03")
@@ -27,12 +28,17 @@ SWAPPED = config(
         "etcd01",
         {"name": "etcd02", "address": NEW},
         {"name": "etcd03", "address": OLD},
-    )
+    ),
+    uniform=True,  # peer URLs collide only if the members use the same port
+)
+MEMBERS = tuple(
+    member(name, peer_urls=(f"https://{address(name)}:2380",)) for name in NAMES
 )
 
 
-def at(name: str, where: str) -> HostFacts:
-    return serving(name, addresses=frozenset({"127.0.0.1", where}))
+def at(name: str, where: str = "") -> HostFacts:
+    addresses = frozenset({"127.0.0.1", where or address(name)})
+    return serving(name, addresses=addresses, view=view(name, members=MEMBERS))
 
 
 def plan(facts: HostResults[HostFacts]) -> Move:
@@ -44,17 +50,16 @@ def plan(facts: HostResults[HostFacts]) -> Move:
 
 def test_members_can_swap_addresses() -> None:
     """etcd rejects a URL that is in use, so its current owner releases it first."""
-    facts = three(serving, at("etcd02", NEW), at("etcd03", OLD))
-    members = tuple(map(member, NAMES))
-    assert plan(facts).updates(members) == [
+    facts = three(at, at("etcd02", NEW), at("etcd03", OLD))
+    assert plan(facts).updates(MEMBERS) == [
         (3, f"https://{OLD}:1"),
         (2, f"https://{NEW}:2380"),
     ]
-    assert plan(facts).updates(members[:2]) == [(2, f"https://{NEW}:2380")]
+    assert plan(facts).updates(MEMBERS[:2]) == [(2, f"https://{NEW}:2380")]
 
 
 def test_the_address_of_a_member_that_has_not_moved_is_refused() -> None:
-    facts = three(serving, at("etcd02", NEW))
+    facts = three(at, at("etcd02", NEW))
     with pytest.raises(Refused, match=f"{NEW} is the address of member etcd03"):
         plan(facts)
 
@@ -69,7 +74,7 @@ def test_replacing_a_certificate_that_clients_need_is_confirmed(
     monkeypatch.setattr(move, "ports", MagicMock())
     monkeypatch.setattr(Move, "steps", lambda _: [Mock(lines=["restart"])])
     with pytest.raises(Refused, match=f"This replaces {paths.SERVER}"):
-        move._move(plan(three(serving, at("etcd02", NEW), at("etcd03", OLD))))
+        move._move(plan(three(at, at("etcd02", NEW), at("etcd03", OLD))))
 
 
 def test_firewall_opens_before_the_move_and_closes_after_it(
@@ -85,5 +90,5 @@ def test_firewall_opens_before_the_move_and_closes_after_it(
     monkeypatch.setattr(Move, "steps", lambda _: [restart])
     monkeypatch.setattr(Move, "systemctl_verb", "restart")
     monkeypatch.setattr(Move, "wanted", None)
-    move._move(plan(three(serving, at("etcd02", NEW), at("etcd03", OLD))))
+    move._move(plan(three(at, at("etcd02", NEW), at("etcd03", OLD))))
     assert execute.call_args.args[1] == [allow, restart, deny]

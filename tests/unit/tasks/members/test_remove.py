@@ -32,6 +32,7 @@ from etcdops.tasks.members.remove import (
     require_still_removable,
 )
 from tests.support.builders.cluster_state import (
+    LAYOUTS,
     NAMES,
     address,
     config,
@@ -221,7 +222,11 @@ class Cluster:
 
     def configure(self, *names: str) -> None:
         members = [
-            f"  - name: {name}\n    address: {address(name)}\n" for name in names
+            f"  - name: {name}\n    address: {address(name)}\n"
+            + "".join(
+                f"    {key}: {own}\n" for key, own in LAYOUTS.get(name, {}).items()
+            )
+            for name in names
         ]
         head = "cluster:\n  name: etcd-cluster\n  version: 3.6.16\nmembers:\n"
         self.run.path.write_text(head + "".join(members))

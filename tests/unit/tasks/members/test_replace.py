@@ -55,7 +55,7 @@ def test_older_releases_need_all_voters_to_add_a_member(
 def test_older_releases_refuse_if_a_second_member_is_down(
     version: str, healthy: set[int], is_refused: bool
 ) -> None:
-    facts = {"etcd01": serving(executable=f"/opt/etcd/{version}/etcd")}
+    facts = {"etcd01": serving("etcd01", executable=f"/opt/etcd/{version}/etcd")}
     survey = SimpleNamespace(facts=facts, healthy_ids=healthy)
     join: Any = SimpleNamespace(others=["etcd01"], survey=survey)
     if not is_refused:
@@ -101,7 +101,7 @@ def test_a_new_member_needs_a_peer_address_if_the_others_have_one() -> None:
 
 
 URL = "https://192.0.2.14:2380"
-OLD = ("etcd03", "https://192.0.2.13:2380")
+OLD = ("etcd03", "https://192.0.2.13:2580")
 ELSEWHERE = ("etcd03", URL)
 THERE = frozenset({"127.0.0.1", "192.0.2.14"})
 LOST = (member("etcd01"), member("etcd02"))

@@ -72,7 +72,9 @@ def in_use(
     paths = [*pki.glob("*ca.pem"), *pki.glob("members/etcd01/*.pem")]
     pems = {path.stem: path.read_bytes() for path in paths}
     files = MemberCertificates(runtime, {role: role for role in pems}, pems)
-    member = view(probed={CERTIFICATES: files, API_SERVER: api_server, STAGE: stage})
+    member = view(
+        "etcd01", probed={CERTIFICATES: files, API_SERVER: api_server, STAGE: stage}
+    )
     return expiry.in_use(run, HostResults({"etcd01": asked(member, *expiry.PROBES)}))
 
 
@@ -267,7 +269,7 @@ def test_ca_comes_from_the_chain_or_the_trusted_file(tmp_path, contents, files) 
     }
     pems = {role: b"".join(map(parts.get, names)) for role, names in contents.items()}
     on_host = MemberCertificates(MANAGED_UNIT, {role: role for role in pems}, pems)
-    member = asked(view(probed={CERTIFICATES: on_host}), *expiry.PROBES)
+    member = asked(view("etcd01", probed={CERTIFICATES: on_host}), *expiry.PROBES)
     found = expiry.in_use(run, HostResults({"etcd01": member}))
     assert [item.file for item in found if item.host] == files
     assert any(item.kind == "ca" for item in found)

@@ -42,9 +42,10 @@ CASES = {
 )
 def test_install_requires_a_usable_textfile_directory(report: str, reason: str) -> None:
     facts = serving(
+        "etcd01",
         paths=dict.fromkeys(
             (paths.CURRENT, paths.CONF, paths.UNIT, paths.SERVER, paths.PEER)
-        )
+        ),
     )
     host = parse(Report(report), facts)
     assert [reason.message for reason in install_refusals(config(), host)] == (
@@ -56,7 +57,7 @@ def test_deploy_is_not_refused_for_files_that_it_will_write(monkeypatch) -> None
     run = build_run()
 
     def update(report: str) -> Step:
-        hosts = {"etcd01": parse(Report(report), serving(paths={}))}
+        hosts = {"etcd01": parse(Report(report), serving("etcd01", paths={}))}
         monkeypatch.setattr(export_metrics, "_read_hosts", lambda run, names: hosts)
         return export_metrics.update(run, ["etcd01"])
 

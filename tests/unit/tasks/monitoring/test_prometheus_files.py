@@ -54,7 +54,7 @@ def test_external_metrics_port_needs_no_certificate(
     known = config(members=(*V6, "etcd02"), settings=settings)
     assert targets(known) == {
         "etcd01": f"[fd00::1]:{port}",
-        "etcd02": f"192.0.2.12:{port}",
+        "etcd02": f"192.0.2.12:{2479 if tls else port}",
     }
     assert needs_certificate(known) == tls
 
@@ -64,8 +64,8 @@ def test_prometheus_finds_every_member() -> None:
     groups = YAML(typ="safe").load(written["targets.yml"])
     assert [(group["targets"], group["labels"]["member"]) for group in groups] == [
         (["192.0.2.11:2379"], "etcd01"),
-        (["192.0.2.12:2379"], "etcd02"),
-        (["192.0.2.13:2379"], "etcd03"),
+        (["192.0.2.12:2479"], "etcd02"),
+        (["192.0.2.13:2579"], "etcd03"),
     ]
     assert YAML(typ="safe").load(written["exporters.yml"]) == [
         {"targets": [f"192.0.2.1{n}:9100" for n in (1, 2, 3)]}

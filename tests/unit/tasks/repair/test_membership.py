@@ -26,8 +26,8 @@ def state(*views, **known) -> Membership:
 
 
 def test_member_list_with_a_quorum_overrules_a_stale_one() -> None:
-    stale = view(healthy=False, members=tuple(map(member, FOUR)))
-    assert state(stale, view(), silent()).voters == [*NAMES]
+    stale = view("etcd01", healthy=False, members=tuple(map(member, FOUR)))
+    assert state(stale, view("etcd01"), silent()).voters == [*NAMES]
 
 
 @pytest.mark.parametrize(
@@ -39,7 +39,7 @@ def test_member_list_with_a_quorum_overrules_a_stale_one() -> None:
     ],
 )
 def test_joining_member_is_named_by_its_address_or_id(third, name) -> None:
-    seen = view(members=(*MEMBERS[:2], third))
+    seen = view("etcd01", members=(*MEMBERS[:2], third))
     assert state(seen, seen, silent()).joining == [name]
 
 
@@ -89,7 +89,7 @@ INTACT = {
 @pytest.mark.parametrize(("third", "known", "is_intact"), INTACT.values(), ids=INTACT)
 def test_member_is_intact_if_it_can_serve_with_its_own_data(third, known, is_intact):
     cluster = state(
-        view(), view("etcd02"), third, deleted_files=known.get("deleted", ())
+        view("etcd01"), view("etcd02"), third, deleted_files=known.get("deleted", ())
     )
     intact = cluster.intact(known.get("gone", ()), known.get("unmounted", ()))
     assert intact == [*(NAMES if is_intact else NAMES[:2])]

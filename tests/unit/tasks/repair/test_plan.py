@@ -50,8 +50,8 @@ from tests.support.builders.cluster_state import (
 from tests.support.builders.wal_archives import HOUR, base, health
 from tests.unit.tasks.repair.repair_model import OLD_RELEASE, assert_lists_its_hosts
 
-OK = view()
-WAITING = view(healthy=False, members=None)
+OK = view("etcd01")
+WAITING = view("etcd01", healthy=False, members=None)
 STOPPED = silent()
 DAMAGED = silent(failure="invalid database")
 READ_ONLY = silent(failure="invalid database", read_only="/var/lib/etcd")
@@ -62,8 +62,8 @@ REMOUNT = (
 EMPTY = silent(lost_data=True)
 NEW = silent(is_new=True)
 NO_BINARY = silent(missing=("/usr/local/bin/etcd",))
-CORRUPT = view(healthy=False, error="Active Alarm(s): CORRUPT")
-NOSPACE = view(healthy=False, error="Active Alarm(s): NOSPACE")
+CORRUPT = view("etcd01", healthy=False, error="Active Alarm(s): CORRUPT")
+NOSPACE = view("etcd01", healthy=False, error="Active Alarm(s): NOSPACE")
 AWAY = Unreachable("no answer")
 NO_LOGIN = HostError("login failed", hint="check ssh.user")
 
@@ -180,7 +180,7 @@ PLANS = {
         },
     ),
     "removed, on a read-only disk": (
-        state(READ_ONLY, *2 * [view(members=tuple(map(member, NAMES[1:])))]),
+        state(READ_ONLY, *2 * [view("etcd01", members=tuple(map(member, NAMES[1:])))]),
         {LOSSLESS: [REMOUNT, "`inv add-member etcd01`"]},
     ),
     "two damaged": (state(DAMAGED, DAMAGED, WAITING), {LOSSY: ["`inv recover`"]}),
@@ -371,7 +371,7 @@ PLANS = {
         },
     ),
     "files deleted on the only member": (
-        state(view(members=(member("etcd01"),)), deleted_files=DELETED[:1]),
+        state(view("etcd01", members=(member("etcd01"),)), deleted_files=DELETED[:1]),
         {
             FROM_BACKUP: [
                 BACKUP,
@@ -486,7 +486,7 @@ PLANS = {
         {FIRST: ["to import it without changing it: `inv adopt`"]},
     ),
     "foreign, stopped": (
-        state(NEW, facts={"etcd01": fresh(other_data=("/srv",))}),
+        state(NEW, facts={"etcd01": fresh("etcd01", other_data=("/srv",))}),
         {
             FIRST: [
                 "etcd01: start it, and run `inv adopt`; if it does not start, see"
@@ -495,7 +495,7 @@ PLANS = {
         },
     ),
     "foreign, next to our members": (
-        state(NEW, OK, OK, facts=three(serving, fresh(other_data=("/srv",)))),
+        state(NEW, OK, OK, facts=three(serving, fresh("etcd01", other_data=("/srv",)))),
         {FIRST: ["to see how to adopt or remove it: `inv check`"]},
     ),
 }
@@ -555,7 +555,7 @@ def test_unreadable_store_is_not_mistaken_for_an_empty_one() -> None:
 
 def listing(*others, **known) -> View:
     """Return a healthy view whose member list has three voters and ``others``."""
-    return view(members=(*map(member, NAMES), *others), **known)
+    return view("etcd01", members=(*map(member, NAMES), *others), **known)
 
 
 def closed(name: str, *sources: str, rule: str = "") -> list[ClosedPort]:
@@ -573,12 +573,12 @@ def faulty(fault: Fault, fix: str = "") -> View:
 
 WITH_LEARNER = listing(member("etcd04", learner=True))
 OLD_FIVE = listing(
-    member("etcd04"), member("etcd05"), status=status(version=OLD_RELEASE)
+    member("etcd04"), member("etcd05"), status=status("etcd01", version=OLD_RELEASE)
 )
 EXPIRED = [Reason("has expired", "`inv distribute`", "etcd01", kind=RENEWABLE)]
 UNCLEAR = faulty(Fault.UNCLEAR)
 OLD_WITH_LEARNER = replace(WITH_LEARNER, status=OLD_FIVE.status)
-ALARMED = replace(WAITING, status=status(errors=("alarm CORRUPT",)))
+ALARMED = replace(WAITING, status=status("etcd01", errors=("alarm CORRUPT",)))
 RESTORING = replace(EMPTY, restore=RestoreState(running="restore by ann"))
 # The start of each step of the first route.
 STEPS = {
@@ -734,7 +734,7 @@ STEPS = {
     ),
     "restore from the furthest member": (
         state(
-            replace(WAITING, status=status(index=9000)),
+            replace(WAITING, status=status("etcd01", index=9000)),
             WAITING,
             *3 * [DAMAGED],
             deleted_files=DELETED[:1],
@@ -744,7 +744,7 @@ STEPS = {
     "restore from the member that responds": (
         state(
             STOPPED,
-            replace(WAITING, status=status(index=1)),
+            replace(WAITING, status=status("etcd01", index=1)),
             *3 * [DAMAGED],
             deleted_files=DELETED[1:2],
         ),

@@ -15,10 +15,16 @@ from etcdops.output import MIB
 from etcdops.tasks.monitoring.expiry import CA_HINT
 from etcdops.tasks.repair.cluster_state import ClusterState, RestoreSource
 from etcdops.tasks.repair.plan import plan_repair
-from tests.support.builders.cluster_state import NAMES, address, config, silent, view
+from tests.support.builders.cluster_state import (
+    NAMES,
+    config,
+    peer_url,
+    silent,
+    view,
+)
 
-OK = view()
-WAITING = view(healthy=False, members=None)
+OK = view("etcd01")
+WAITING = view("etcd01", healthy=False, members=None)
 STOPPED = silent()
 EMPTY = silent(lost_data=True)
 DAMAGED = silent(failure="invalid database")
@@ -40,9 +46,7 @@ def steps(cluster: ClusterState, route: int = 0) -> list[str]:
 
 def database(*learners: str, last_entry: int = 9) -> StoredData:
     members = tuple(
-        RecordedMember(
-            "1", name, (f"https://{address(name)}:2380",), (), name in learners
-        )
+        RecordedMember("1", name, (peer_url(name),), (), name in learners)
         for name in NAMES
     )
     return StoredData(PLENTY, last_entry=last_entry, members=members)

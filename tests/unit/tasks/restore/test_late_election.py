@@ -25,10 +25,12 @@ pytestmark = pytest.mark.usefixtures("no_dependents")
 HEALTHY = {name: view(name) for name in NAMES}
 
 
-@pytest.fixture(params=[None, status(leader="")], ids=["no status", "no leader"])
+@pytest.fixture(
+    params=[None, status("etcd01", leader="")], ids=["no status", "no leader"]
+)
 def run(request, monkeypatch):
     """A run in which etcd01 is healthy for two polls before its status is complete."""
-    early = {**HEALTHY, "etcd01": view(status=request.param)}
+    early = {**HEALTHY, "etcd01": view("etcd01", status=request.param)}
     polls = map(HostResults, [early, early, HEALTHY])
     monkeypatch.setattr(swap_data, "query_members", Mock(side_effect=polls))
     monkeypatch.setattr(swap_data.health_gate, "POLL_INTERVAL", 0)

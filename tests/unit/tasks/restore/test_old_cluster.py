@@ -19,10 +19,10 @@ from etcdops.tasks.restore.old_cluster import OldCluster, lost_hosts_hint
 from tests.support.builders.cluster_state import (
     CLUSTER_ID,
     NAMES,
-    address,
     config,
     fresh,
     member,
+    peer_url,
     serving,
     silent,
     status,
@@ -51,9 +51,12 @@ def without(*lost: str, rest: HostFacts) -> OldCluster:
         (without("etcd03", rest=ALONE), "remove them from config.yaml"),
         (without(*NAMES, rest=ALONE), "remove them from config.yaml"),
         # recover would have nothing to recover.
-        (without("etcd02", "etcd03", rest=fresh()), "remove them from config.yaml"),
+        (
+            without("etcd02", "etcd03", rest=fresh("etcd01")),
+            "remove them from config.yaml",
+        ),
         # This cluster has a quorum without the lost host.
-        (without("etcd03", rest=serving()), "inv remove-member etcd03"),
+        (without("etcd03", rest=serving("etcd01")), "inv remove-member etcd03"),
     ],
 )
 def test_lost_hosts_hint_never_abandons_an_old_quorum(
@@ -65,15 +68,19 @@ def test_lost_hosts_hint_never_abandons_an_old_quorum(
 
 
 def test_members_missing_from_config_yaml_are_listed() -> None:
-    old = OldCluster(HostResults({"etcd01": serving()}))
+    old = OldCluster(HostResults({"etcd01": serving("etcd01")}))
     assert old.abandoned_members(config(members=("etcd01",))) == [
-        f"{name} (https://{address(name)}:2380)" for name in NAMES[1:]
+        f"{name} ({peer_url(name)})" for name in NAMES[1:]
     ]
 
 
 @pytest.mark.parametrize(
     ("host", "warns"),
-    [(serving(view=View()), True), (serving(), False), (fresh(), False)],
+    [
+        (serving("etcd01", view=View()), True),
+        (serving("etcd01"), False),
+        (fresh("etcd01"), False),
+    ],
     ids=["silent", "serving", "empty"],
 )
 def test_warns_of_newer_data_only_if_no_member_responds(host, warns):
@@ -92,11 +99,11 @@ def cluster(*hosts: HostFacts | OpsError) -> OldCluster:
 
 
 def reporting(**known: Any) -> HostFacts:
-    return serving(view=view(status=status(**known)))
+    return serving("etcd01", view=view("etcd01", status=status("etcd01", **known)))
 
 
 def stopped(**known: Any) -> HostFacts:
-    return serving(unit=UnitFact(), **{"view": silent(), **known})
+    return serving("etcd01", unit=UnitFact(), **{"view": silent(), **known})
 
 
 def restoring(**state: Any) -> HostFacts:
@@ -108,6 +115,7 @@ RECOVERING = restoring(blocked_by=paths.RECOVERY)
 SEPARATE = serving(
     "etcd02",
     view=view(
+        "etcd01",
         status=status("etcd02", leader="etcd02", cluster_id=7),
         members=(member("etcd02"),),
     ),
@@ -117,31 +125,39 @@ SEPARATE = serving(
 @pytest.mark.parametrize(
     ("hosts", "name", "expected"),
     [
-        ((serving(), serving("etcd02"), stopped()), "running", ["etcd02", "etcd01"]),
-        ((serving(), fresh(), stopped()), "stopped", ["etcd03"]),
-        ((DAMAGED, fresh(), stopped()), "survivors", ["etcd03"]),
+        (
+            (serving("etcd01"), serving("etcd02"), stopped()),
+            "running",
+            ["etcd02", "etcd01"],
+        ),
+        ((serving("etcd01"), fresh("etcd01"), stopped()), "stopped", ["etcd03"]),
+        ((DAMAGED, fresh("etcd01"), stopped()), "survivors", ["etcd03"]),
         ((DAMAGED, stopped()), "damaged", {"etcd01": "crc mismatch"}),
-        ((ALONE, serving(), stopped()), "with_quorum", ["etcd02"]),
-        ((serving(), SEPARATE, stopped()), "cluster_ids", {CLUSTER_ID, 7}),
-        ((serving(), fresh(runtime=PODS)), "is_kubeadm", True),
-        ((serving(),), "is_kubeadm", False),
-        ((serving(), serving("etcd02")), "split", None),
-        ((serving(), stopped(), fresh()), "recorded_id", "c1"),
-        ((serving(), serving(identity={"cluster_id": "7"})), "recorded_id", ""),
-        ((fresh(),), "recorded_id", ""),
+        ((ALONE, serving("etcd01"), stopped()), "with_quorum", ["etcd02"]),
+        ((serving("etcd01"), SEPARATE, stopped()), "cluster_ids", {CLUSTER_ID, 7}),
+        ((serving("etcd01"), fresh("etcd01", runtime=PODS)), "is_kubeadm", True),
+        ((serving("etcd01"),), "is_kubeadm", False),
+        ((serving("etcd01"), serving("etcd02")), "split", None),
+        ((serving("etcd01"), stopped(), fresh("etcd01")), "recorded_id", "c1"),
+        (
+            (serving("etcd01"), serving("etcd01", identity={"cluster_id": "7"})),
+            "recorded_id",
+            "",
+        ),
+        ((fresh("etcd01"),), "recorded_id", ""),
         ((reporting(revision=5), reporting(revision=9), stopped()), "revision", 9),
         ((stopped(),), "revision", 0),
         ((reporting(db_size=5), stopped(database_size=9)), "database_size", 9),
         ((reporting(db_size=9), stopped(database_size=5)), "database_size", 9),
         ((DOWN,), "database_size", 0),
-        ((serving(), restoring(set_aside=("a",))), "unfinished", ""),
-        ((serving(), RECOVERING), "unfinished", paths.RECOVERY),
-        ((serving(), RECOVERING), "unfinished_swap", ""),
-        ((RECOVERING, restoring(swapped=("a",)), fresh()), "unfinished", "a"),
+        ((serving("etcd01"), restoring(set_aside=("a",))), "unfinished", ""),
+        ((serving("etcd01"), RECOVERING), "unfinished", paths.RECOVERY),
+        ((serving("etcd01"), RECOVERING), "unfinished_swap", ""),
+        ((RECOVERING, restoring(swapped=("a",)), fresh("etcd01")), "unfinished", "a"),
         ((restoring(blocked_by="a"), RECOVERING), "stopped_by_recover", ["etcd02"]),
-        ((fresh(), restoring(swapped=("a",))), "may_have_served", True),
+        ((fresh("etcd01"), restoring(swapped=("a",))), "may_have_served", True),
         (
-            (fresh(), restoring(swapped=("a",), blocked_by="a")),
+            (fresh("etcd01"), restoring(swapped=("a",), blocked_by="a")),
             "may_have_served",
             False,
         ),
@@ -152,7 +168,7 @@ def test_cluster_state_follows_from_the_hosts(hosts, name, expected) -> None:
 
 
 def test_split_brain_takes_precedence_over_advice_on_lost_hosts() -> None:
-    old = cluster(serving(), SEPARATE, DOWN)
+    old = cluster(serving("etcd01"), SEPARATE, DOWN)
     assert old.split
     assert lost_hosts_hint(config(), old).startswith(str(old.split))
 
@@ -163,8 +179,8 @@ def test_split_brain_takes_precedence_over_advice_on_lost_hosts() -> None:
         ((DAMAGED, stopped()), "c1", "inv recover"),
         ((DAMAGED, stopped(runtime=PODS)), "c1", "inv restore --from-member=etcd01"),
         ((DAMAGED, stopped()), "7", "inv restore --from-member=MEMBER"),
-        ((DAMAGED, fresh()), None, "inv restore --from-member=etcd01"),
-        ((fresh(), stopped()), "c1", "inv restore --from-member=etcd02"),
+        ((DAMAGED, fresh("etcd01")), None, "inv restore --from-member=etcd01"),
+        ((fresh("etcd01"), stopped()), "c1", "inv restore --from-member=etcd02"),
     ],
 )
 def test_newer_data_warning_has_the_command_that_keeps_the_data(
@@ -188,12 +204,15 @@ def outcome(read: Callable[[Run], OldCluster], *hosts: HostFacts | OpsError) -> 
 @pytest.mark.parametrize(
     ("hosts", "expected"),
     [
-        ((serving(), fresh()), {"etcd01", "etcd02"}),
-        ((serving(runtime=PODS),), {"etcd01"}),
-        ((serving(runtime=replace(PODS, data_dir="/srv")),), "runs-in-container"),
-        ((serving(runtime=PODS), serving()), "partly-left-kubeadm"),
-        ((serving(), DOWN), [DOWN]),
-        ((serving(), DOWN, DENIED), [DOWN, DENIED]),
+        ((serving("etcd01"), fresh("etcd01")), {"etcd01", "etcd02"}),
+        ((serving("etcd01", runtime=PODS),), {"etcd01"}),
+        (
+            (serving("etcd01", runtime=replace(PODS, data_dir="/srv")),),
+            "runs-in-container",
+        ),
+        ((serving("etcd01", runtime=PODS), serving("etcd01")), "partly-left-kubeadm"),
+        ((serving("etcd01"), DOWN), [DOWN]),
+        ((serving("etcd01"), DOWN, DENIED), [DOWN, DENIED]),
     ],
 )
 def test_restore_requires_every_host_and_replaceable_data(hosts, expected) -> None:
@@ -203,15 +222,17 @@ def test_restore_requires_every_host_and_replaceable_data(hosts, expected) -> No
 @pytest.mark.parametrize(("error", "is_lost"), [(DOWN, True), (DENIED, False)])
 def test_only_an_unreachable_host_is_suggested_for_removal(error, is_lost) -> None:
     with pytest.raises(HostsFailed) as failed:
-        old_cluster.read(run_of(PresetFleet({"etcd01": serving(), "etcd02": error})))
+        old_cluster.read(
+            run_of(PresetFleet({"etcd01": serving("etcd01"), "etcd02": error}))
+        )
     assert ("inv remove-member etcd02" in failed.value.hint) is is_lost
 
 
 @pytest.mark.parametrize(
     ("hosts", "expected"),
     [
-        ((serving(), DOWN), {"etcd01"}),
-        ((serving(), DOWN, DENIED), [DENIED]),
+        ((serving("etcd01"), DOWN), {"etcd01"}),
+        ((serving("etcd01"), DOWN, DENIED), [DENIED]),
         ((DOWN, DOWN), [DOWN, DOWN]),
     ],
 )

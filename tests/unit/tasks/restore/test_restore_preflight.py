@@ -280,7 +280,12 @@ def test_check_refuses_an_incompatible_snapshot(tmp_path, source, expected) -> N
     [
         ([serving("etcd02", mounted=True)], "data-not-replaceable"),
         (
-            [serving(ca_files={paths.CLIENT_CA: OTHER_CA.certificate_pem.decode()})],
+            [
+                serving(
+                    "etcd01",
+                    ca_files={paths.CLIENT_CA: OTHER_CA.certificate_pem.decode()},
+                )
+            ],
             "pki-of-other-cluster",
         ),
         (
@@ -367,17 +372,19 @@ def test_unreachable_member_is_refused_only_if_it_has_a_quorum(
 @pytest.mark.parametrize(
     ("running", "ports", "refused"),
     [
-        (["etcd01", "etcd02"], [2380], ["etcd01", "etcd02"]),
-        (["etcd02"], [2380], []),
+        (["etcd01", "etcd02"], ["peer_port"], ["etcd01", "etcd02"]),
+        (["etcd02"], ["peer_port"], []),
         # These can be queried, and have not reported a quorum.
-        (["etcd01", "etcd02"], [2379, 2380], []),
+        (["etcd01", "etcd02"], ["client_port", "peer_port"], []),
     ],
 )
 def test_quorum_behind_a_blocked_client_port_is_refused(
     tmp_path: Path, running, ports, refused, is_in_config: bool
 ) -> None:
     open_ports = [
-        (cluster_state.address(name), port) for name in running for port in ports
+        (cluster_state.address(name), getattr(cluster_state.layout(name), port))
+        for name in running
+        for port in ports
     ]
     run = run_in(tmp_path, open_ports=open_ports)
     facts = HostResults({"etcd03": serving("etcd03")})
@@ -390,7 +397,7 @@ def test_quorum_behind_a_blocked_client_port_is_refused(
     assert [refusal.host for refusal in refusals] == refused
     # A restore is refused even for a single member that would keep running.
     unlisted = restore_preflight.running_members_not_in_config(run, facts, "status")
-    assert len(unlisted) == len(running) * (ports == [2380] and not is_in_config)
+    assert len(unlisted) == len(running) * (ports == ["peer_port"] and not is_in_config)
 
 
 @pytest.mark.parametrize(

@@ -15,11 +15,19 @@ from etcdops.tasks.restore.restore_preflight import (
     not_enough_space,
     not_enough_space_to_recover,
 )
-from tests.support.builders.cluster_state import NAMES, config, serving, three
+from tests.support.builders.cluster_state import (
+    NAMES,
+    ROOM,
+    config,
+    fresh,
+    serving,
+    three,
+)
 
 
 def cluster(free: int, **view: Any) -> OldCluster:
-    facts = three(lambda name: serving(name, free_space={paths.DATA_DIR: free * MIB}))
+    space = {paths.DATA_DIR: free * MIB}
+    facts = three(lambda name: serving(name, free_space=fresh(name).free_space | space))
     return OldCluster(
         facts.map(lambda fact: replace(fact, view=replace(fact.view, **view)))
     )
@@ -36,6 +44,14 @@ def test_restore_needs_twice_the_snapshot_and_a_wal(free, leftovers, is_refused)
         reason.host for reason in not_enough_space(run, cluster(free), 100 * MIB)
     ]
     assert refused == [*NAMES] * is_refused
+
+
+def test_wal_needs_room_on_the_disk_of_its_own_member() -> None:
+    full = serving("etcd03", free_space=ROOM | {"/mnt/wal3": MIB})
+    old = OldCluster(three(serving, full))
+    (refusal,) = not_enough_space(Mock(config=config()), old, MIB)
+    assert refusal.host == "etcd03"
+    assert refusal.message.startswith("1.0 MiB free for /mnt/wal3,")
 
 
 def test_data_of_an_interrupted_restore_may_be_what_fills_the_disk() -> None:

@@ -28,6 +28,7 @@ from etcdops.tasks.restore.swap_data import DataSwap
 from tests.support.builders.cluster_state import (
     NAMES,
     config,
+    peer_url,
     prepared,
     serving,
     status,
@@ -192,15 +193,13 @@ def test_newest_revision_comes_from_a_backup_or_stopped_member(
 
 
 def test_restore_command_has_the_member_and_revision_flags(swap: DataSwap) -> None:
-    urls = ",".join(
-        f"etcd0{number}=https://192.0.2.1{number}:2380" for number in (1, 2, 3)
-    )
+    urls = ",".join(f"{name}={peer_url(name)}" for name in NAMES)
     assert swap._restore_command("etcd02") == [
         "/opt/etcd/3.6.16/etcdutl",
         "--name=etcd02",
         f"--initial-cluster={urls}",
         "--initial-cluster-token=token",
-        "--initial-advertise-peer-urls=https://192.0.2.12:2380",
+        "--initial-advertise-peer-urls=https://192.0.2.12:2480",
         "--bump-revision=5",
         "--mark-compacted",
     ]
@@ -446,7 +445,7 @@ def test_hash_check_is_skipped_only_for_a_raw_database(swap, raw, flags) -> None
     swap.run.config = config(tls=False)
     swap = replace(swap, bump=0, snapshot=Mock(info=Mock(raw=raw)))
     assert swap._restore_command("etcd02")[4:] == [
-        "--initial-advertise-peer-urls=http://192.0.2.12:2380",
+        "--initial-advertise-peer-urls=http://192.0.2.12:2480",
         *flags,
     ]
 

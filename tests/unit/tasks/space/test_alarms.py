@@ -121,7 +121,7 @@ def holding(monkeypatch: pytest.MonkeyPatch, **hashes: int | None) -> None:
 
 
 SEEN = {
-    "healthy": (view(), True, False),
+    "healthy": (view("etcd01"), True, False),
     "down": (DOWN, False, False),
     "no etcd": (View(), False, False),
     "the quota is full": (full("etcd01"), True, False),
@@ -133,7 +133,7 @@ SEEN = {
     ),
     "data differs, on 3.4": (old_corrupt("etcd01"), True, True),
     "an old status, and no quorum": (
-        view(healthy=False, status=old_corrupt("etcd01").status),
+        view("etcd01", healthy=False, status=old_corrupt("etcd01").status),
         False,
         True,
     ),
@@ -307,7 +307,7 @@ def test_member_can_be_added_only_to_a_healthy_cluster() -> None:
 
     def said(answer: Callable[[str], View | OpsError]) -> str:
         views = HostResults({name: answer(name) for name in NAMES})
-        survey = ClusterSurvey(views.map(lambda view: serving(view=view)), ())
+        survey = ClusterSurvey(views.map(lambda view: serving("etcd01", view=view)), ())
         join: Any = SimpleNamespace(
             entry=JoinState(), name="etcd04", run=base, survey=survey
         )

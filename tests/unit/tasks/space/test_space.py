@@ -156,7 +156,8 @@ def test_large_mostly_unused_database_is_worth_defragmenting(
 )
 def test_sizes_and_quota_of_a_database_are_read(setting: str, quota: int) -> None:
     fact = serving(
-        view=view(status=status(db_size=10 * MIB, db_in_use=MIB)),
+        "etcd01",
+        view=view("etcd01", status=status("etcd01", db_size=10 * MIB, db_in_use=MIB)),
         running={"ETCD_QUOTA_BACKEND_BYTES": setting},
         free_space={paths.DATA_DIR: 4096},
     )
@@ -180,10 +181,16 @@ def test_database_near_its_quota_is_too_full() -> None:
 def test_alarm_that_several_members_report_is_shown_once() -> None:
     views = {
         "etcd01": view(
-            status=status(errors=("alarm NOSPACE on etcd02", "etcdserver: no leader"))
+            "etcd01",
+            status=status(
+                "etcd01", errors=("alarm NOSPACE on etcd02", "etcdserver: no leader")
+            ),
         ),
         "etcd02": view(
-            status=status(errors=("alarm NOSPACE on etcd02", "alarm CORRUPT"))
+            "etcd01",
+            status=status(
+                "etcd01", errors=("alarm NOSPACE on etcd02", "alarm CORRUPT")
+            ),
         ),
         "etcd03": AWAY,
     }

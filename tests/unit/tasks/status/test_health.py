@@ -32,7 +32,7 @@ from tests.support.fakes.fleet import PresetFleet
 from tests.support.recordings import snapshots
 
 AWAY = Unreachable("no answer", host="etcd03")
-WAITING = view(healthy=False, members=None)
+WAITING = view("etcd01", healthy=False, members=None)
 OUTAGE = (WAITING, silent(failure="invalid database"), AWAY)
 OLD = View(healthy=False, error=IN_OLD_CLUSTER)
 
@@ -124,12 +124,12 @@ def test_every_task_ends_with_the_same_plan(run_with, capsys, task):
 
 def alone(name: str) -> View:
     """Return the view of a member that is a cluster of its own."""
-    return view(status=status_of(name, leader=name), members=(member(name),))
+    return view("etcd01", status=status_of(name, leader=name), members=(member(name),))
 
 
-OK = view()
+OK = view("etcd01")
 ONE_MORE = view("etcd03", members=(*OK.members, member("etcd04")))
-NOSPACE = view(healthy=False, error="Active Alarm(s): NOSPACE")
+NOSPACE = view("etcd01", healthy=False, error="Active Alarm(s): NOSPACE")
 RESTORING = replace(silent(), restore=RestoreState(running="restore by ann"))
 # The members' views, and the exit code.
 STATES = {
@@ -285,7 +285,7 @@ def test_status_json_has_no_plan_for_a_healthy_cluster(run_with, capsys):
 
 
 def test_status_json_has_the_plan_without_markup(run_with, capsys):
-    run = run_with(view(), view("etcd02"), silent(free_bytes=0), json=True)
+    run = run_with(view("etcd01"), view("etcd02"), silent(free_bytes=0), json=True)
     assert fail(status.status, run).exit_code == Unhealthy.exit_code
     problem = "etcd is not running, and /var/lib/etcd has only 0 B left"
     fix = "on etcd03, free some space, but delete none of etcd's files"
@@ -312,7 +312,7 @@ def test_status_json_has_the_plan_without_markup(run_with, capsys):
         ([silent()] * 3, False, []),
         ([silent()] * 3, True, ["skewed", "sluggish", "not running"]),
         ([WAITING, WAITING, silent()], False, ["skewed"]),
-        ([view(), view("etcd02"), silent()], False, ["skewed", "sluggish"]),
+        ([view("etcd01"), view("etcd02"), silent()], False, ["skewed", "sluggish"]),
     ],
     ids=["outage", "outage with --all", "unexplained outage", "quorum"],
 )
@@ -347,8 +347,8 @@ def test_known_problems_take_one_line_unless_all_is_asked_for(
 
 
 def test_unreachable_host_does_not_hide_the_advice_for_another_member(run_with, capsys):
-    members = view().members[::2]
-    error = fail(health.health, run_with(view(members=members), OLD, AWAY))
+    members = view("etcd01").members[::2]
+    error = fail(health.health, run_with(view("etcd01", members=members), OLD, AWAY))
     assert error.exit_code == HostError.exit_code
     table, errors = capsys.readouterr()
     assert IN_OLD_CLUSTER in table
@@ -361,7 +361,7 @@ def test_terminal_shows_each_long_cause_once(
     run_with, monkeypatch, capsys, is_reachable
 ):
     etcd_error, ssh_error = 70 * "x", 70 * "y"
-    third = view() if is_reachable else HostError(ssh_error, host="etcd03")
+    third = view("etcd01") if is_reachable else HostError(ssh_error, host="etcd03")
     monkeypatch.setattr(TerminalInfo, "of", lambda _: TerminalInfo(80))
     fail(health.health, run_with(View(healthy=False, error=etcd_error), OLD, third))
     screen = " ".join("".join(capsys.readouterr()).split())

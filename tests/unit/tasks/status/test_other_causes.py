@@ -25,21 +25,21 @@ THEIR_DATA = fresh(other_data=("/srv/etcd",))
 MOVED = serving(view=silent(), data="wal")
 MOVED = replace(
     MOVED,
-    conf={**MOVED.conf, "ETCD_INITIAL_ADVERTISE_PEER_URLS": "https://192.0.2.99:2380"},
+    conf={**MOVED.conf, "ETCD_INITIAL_ADVERTISE_PEER_URLS": "https://192.0.2.99:2480"},
 )
 
 
-def cause_of_first(facts, closed=()):
+def cause_of_etcd02(facts, closed=()):
     views = HostResults({name: fact.view for name, fact in facts.items()})
-    return with_causes(config(), views, facts, closed)["etcd01"].cause
+    return with_causes(config(), views, facts, closed)["etcd02"].cause
 
 
 @pytest.mark.parametrize(
-    ("first", "others", "fault", "command"),
+    ("fact", "others", "fault", "command"),
     [
         (replace(THEIRS, view=silent()), fresh, Fault.FOREIGN, "inv adopt"),
         (
-            fresh(listeners=(Listener(2379, 9, "etcd"),)),
+            fresh(listeners=(Listener(2479, 9, "etcd"),)),
             fresh,
             Fault.FOREIGN,
             "inv adopt",
@@ -50,18 +50,18 @@ def cause_of_first(facts, closed=()):
             MOVED,
             serving,
             Fault.UNDECIDED,
-            "inv move-member etcd01 --address=192.0.2.11",
+            "inv move-member etcd02 --address=192.0.2.12",
         ),
         (
             replace(MOVED, addresses=frozenset({"192.0.2.98"})),
             serving,
             Fault.UNDECIDED,
-            "inv move-member etcd01 --address=ADDRESS",
+            "inv move-member etcd02 --address=ADDRESS",
         ),
     ],
 )
-def test_foreign_or_moved_member_is_diagnosed(first, others, fault, command) -> None:
-    cause = cause_of_first(three(others, first))
+def test_foreign_or_moved_member_is_diagnosed(fact, others, fault, command) -> None:
+    cause = cause_of_etcd02(three(others, fact))
     assert cause.fault is fault
     assert cause.message
     assert command in cause.fix
@@ -70,31 +70,31 @@ def test_foreign_or_moved_member_is_diagnosed(first, others, fault, command) -> 
 
 
 @pytest.mark.parametrize(
-    "first",
+    "fact",
     [
         THEIRS,
-        fresh(listeners=(Listener(2379, 9, "nc"),)),
+        fresh(listeners=(Listener(2479, 9, "nc"),)),
         serving(other_data=THEIR_DATA.other_data),
         replace(THEIR_DATA, runtime=AdoptedUnit("kv.service")),
         replace(MOVED, view=view()),
     ],
 )
-def test_similar_harmless_host_has_no_cause(first) -> None:
-    assert cause_of_first(three(serving, first)) is None
+def test_similar_harmless_host_has_no_cause(fact) -> None:
+    assert cause_of_etcd02(three(serving, fact)) is None
 
 
 @pytest.mark.parametrize(
-    ("sources", "fault"), [(["etcd02", "etcd03"], Fault.CUT_OFF), (["etcd02"], None)]
+    ("sources", "fault"), [(["etcd01", "etcd03"], Fault.CUT_OFF), (["etcd01"], None)]
 )
 def test_member_is_cut_off_only_from_all_of_its_peers(sources, fault) -> None:
     waiting = serving(view=view(healthy=False, members=None))
     port = ClosedPort(
-        ("etcd01", 2380),
+        ("etcd02", 2480),
         Reason(""),
         is_for_peers=True,
         sources=sources,
         is_harmful=True,
         opened_by_deploy=False,
     )
-    cause = cause_of_first(three(serving, waiting), [port])
+    cause = cause_of_etcd02(three(serving, waiting), [port])
     assert (cause and cause.fault) is fault

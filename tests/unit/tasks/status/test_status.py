@@ -185,7 +185,9 @@ def test_host_that_fails_the_first_query_stays_unreachable(
         lambda facts: ["etcd02", "etcd03"],
     )
     silent_host = HostError("no route to host")
-    views = HostResults({"etcd01": view(), "etcd02": view(), "etcd03": silent_host})
+    views = HostResults(
+        {"etcd01": view("etcd01"), "etcd02": view("etcd01"), "etcd03": silent_host}
+    )
     marked = collect._with_older_clusters(views, {})
     assert [marked[name].error for name in marked] == ["", collect.IN_OLD_CLUSTER]
     assert marked.errors == {"etcd03": silent_host}

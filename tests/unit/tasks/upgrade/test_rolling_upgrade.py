@@ -483,6 +483,7 @@ def test_pending_files_are_refused_only_if_a_restart_would_load_them(
     monkeypatch.setattr(rolling_upgrade.desired, "restart_reason", lambda *_, **__: "")
     conf = {"ETCD_LOG_LEVEL": "loud"}
     fact = serving(
+        "etcd01",
         executable=f"/opt/etcd/{change.start}/etcd",
         conf=conf,
         previous_settings={"pending": conf, "files": {paths.CONF: ""}},

@@ -319,7 +319,7 @@ def test_dry_run_shows_that_an_enabled_downgrade_is_canceled(
     )
     run = Run(Path("config.yaml"), dry_run=True)
     run.config = config("3.6.16")
-    enabled = three(serving, serving(view=on_its_way["etcd01"]))
+    enabled = three(serving, serving("etcd01", view=on_its_way["etcd01"]))
     upgrade._change_release(run, enabled, "3.6.16", [], plan=False)
     upgrade._change_release(run, three(serving), "3.6.16", [], plan=False)
     assert capsys.readouterr().out.splitlines() == [

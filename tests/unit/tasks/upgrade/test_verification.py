@@ -61,7 +61,7 @@ def running(name: str, version: str, **known: Any) -> HostFacts:
 def down(version: str, **known: Any) -> HostFacts:
     link = {paths.CURRENT: path("link", target=version)}
     usual = {"view": View(), "executable": "", "paths": link, "releases": {OLD: "aa"}}
-    return serving(**usual | known)
+    return serving("etcd01", **usual | known)
 
 
 @pytest.mark.parametrize(
@@ -124,7 +124,7 @@ def test_restart_and_rollback_act_on_the_same_member(
         (reporting(version=NEW), True),
         (reporting(version=OLD), False),
         (replace(reporting(version=NEW), healthy=False), False),
-        (view(status=None), False),
+        (view("etcd01", status=None), False),
         (UNREACHABLE, False),
     ],
     ids=["serves", "old release", "no quorum", "no status", "unreachable"],

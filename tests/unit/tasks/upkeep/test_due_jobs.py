@@ -195,7 +195,7 @@ def test_backups_from_the_same_second_are_collected_only_once(
         for digit in "ab"
     ]
     store = Listing(backups=twins[:1])
-    hosts = HostResults({"etcd01": examined(serving())})
+    hosts = HostResults({"etcd01": examined(serving("etcd01"))})
     state = Inspection(config(), hosts, NOW)
     monkeypatch.setattr(due_jobs.inspection, "collect", lambda *_: state)
     monkeypatch.setattr(Repository, "_read_listing", lambda _: store)
@@ -220,6 +220,7 @@ def test_expiry_that_upkeep_cannot_fix_is_reported() -> None:
     ):
         host = examined(
             serving(
+                "etcd01",
                 ca_files={paths.CLIENT_CA: authority},
                 certificates={paths.SERVER: certificate},
             )
@@ -256,13 +257,16 @@ def full(
     The last attempt to free space was ``tried`` ago and failed with the error ``left``.
     """
     alarm = status(
-        db_size=size * MIB, db_in_use=used * MIB, errors=("alarm NOSPACE on etcd01",)
+        "etcd01",
+        db_size=size * MIB,
+        db_in_use=used * MIB,
+        errors=("alarm NOSPACE on etcd01",),
     )
     running = {"ETCD_QUOTA_BACKEND_BYTES": str(quota * MIB)}
     hosts = HostResults(
         {
             "etcd01": examined(
-                serving(view=view("etcd01", status=alarm), running=running)
+                serving("etcd01", view=view("etcd01", status=alarm), running=running)
             )
         }
     )
@@ -353,7 +357,7 @@ def test_upkeep_failure_is_not_reported_twice() -> None:
 def test_only_a_client_with_an_expired_certificate_fails_the_clients_job() -> None:
     def rejecting(why: str) -> UpkeepState:
         probed = {REJECTIONS: [Rejection("10.0.0.7", why, 9, NOW)]}
-        host = examined(serving(view=view("etcd01", probed=probed)))
+        host = examined(serving("etcd01", view=view("etcd01", probed=probed)))
         return look(cluster={"hosts": HostResults({"etcd01": host})})
 
     assert due_jobs.clients_due(rejecting("tls: bad record MAC")) == ""

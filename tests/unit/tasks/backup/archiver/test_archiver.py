@@ -404,6 +404,7 @@ def alone(monkeypatch: pytest.MonkeyPatch, **cluster_ids: int) -> None:
     """Make each of these hosts report that it is the only member of its cluster."""
     views = {
         name: cluster_state.view(
+            "etcd01",
             status=cluster_state.status(name, leader=name, cluster_id=id_),
             members=(cluster_state.member(name),),
         )

@@ -82,7 +82,7 @@ def test_members_with_the_same_id_suffix_are_not_named() -> None:
         member("etcd02", id=0x20002),
         member("etcd03", id=0x30001),
     )
-    assert member_names({"etcd01": view(members=members)}) == {2: "etcd02"}
+    assert member_names({"etcd01": view("etcd01", members=members)}) == {2: "etcd02"}
 
 
 def test_wal_is_read_from_followers_with_a_leader_first() -> None:
