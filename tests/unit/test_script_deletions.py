@@ -111,6 +111,19 @@ def test_removing_a_member_deletes_its_keys_but_no_unmanaged_files(
     assert moved.read_text() == "data"
 
 
+@pytest.mark.parametrize("is_mount_point", [False, True])
+def test_removing_a_member_twice_keeps_its_data(
+    fake_hosts: FakeHosts, host: FakeHost, is_mount_point: bool
+) -> None:
+    host.put(f"{paths.DATA_DIR}/db", "data")
+    if is_mount_point:
+        host.program("stat", 'echo "$*"')  # a different device for each path
+    for _ in range(2):
+        remove_member(fake_hosts.run(), "etcd01")
+        (database,) = host.path(HOME).rglob("db")
+        assert (database.parent == host.path(paths.DATA_DIR)) == is_mount_point
+
+
 @pytest.mark.parametrize("with_times", [False, True])
 def test_removing_a_schedule_keeps_the_backups_and_the_wal(
     host: FakeHost, ssh: Host, with_times: bool

@@ -102,3 +102,37 @@ def test_repeated_takeover_keeps_the_saved_originals(
     take_over(fake_hosts)
     (copy,) = host.path(f"{paths.CONF_DIR}/adopted").rglob("etcd.conf")
     assert copy.read_text() == "theirs"
+
+
+def test_takeover_stops_if_both_places_have_data(
+    fake_hosts: FakeHosts, host: FakeHost
+) -> None:
+    host.put(f"{paths.DATA_DIR}/{WAL_FILE}", "other writes")
+    before = host.files()
+    with pytest.raises(HostError, match="there is data in"):
+        take_over(fake_hosts)
+    assert host.files() == before
+    assert host.is_active("theirs.service")
+
+
+@pytest.mark.parametrize(
+    "failing_move", ["*/1.wal*", "*wal.moved\\ *", "*adopted/adopted.conf"]
+)
+def test_separate_wal_survives_an_interrupted_takeover(
+    fake_hosts: FakeHosts, host: FakeHost, failing_move: str
+) -> None:
+    """The WAL in the data directory dates from before wal-dir was set."""
+    record = host.files()[paths.ADOPTED]
+    host.put(paths.ADOPTED, f"{record}WAL_DIR=/mnt/theirs\n")
+    segments = {"0.wal": "first", "1.wal": "second"}
+    for name, text in segments.items():
+        host.put(f"/mnt/theirs/{name}", text)
+    fail_on(host, "mv", failing_move)
+    with pytest.raises(HostError):
+        take_over(fake_hosts)
+
+    fail_on(host, "mv", "nothing")
+    take_over(fake_hosts)
+    member = host.path(f"{paths.DATA_DIR}/member")
+    assert {file.name: file.read_text() for file in member.glob("wal/*")} == segments
+    assert (member / "wal.old/0.wal").read_text() == "their writes"
