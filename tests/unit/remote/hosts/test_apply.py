@@ -140,6 +140,29 @@ def test_tar_reads_the_stream_with_a_release(size: int, tmp_path: Path) -> None:
     assert sorted(told) == told
 
 
+def put_binaries(directory: Path) -> None:
+    directory.mkdir(parents=True)
+    for program in ("etcd", "etcdctl", "etcdutl"):
+        (directory / program).write_text(
+            f"#!/bin/sh\necho etcd Version: 3.6.16 # {directory.name}\n"
+        )
+
+
+def install_release(top: Path) -> str:
+    """Install ``top`` under opt/ next to it, and return the digest of its archive."""
+    parcel = top.with_name("etcd.tar.gz")
+    subprocess.run(["tar", "-czf", parcel, "-C", top.parent, top.name], check=True)
+    digest = hashlib.sha256(parcel.read_bytes()).hexdigest()
+    made = Archive("3.6.16", "amd64", parcel, digest, parcel.stat().st_size)
+    stream = b"".join(_tar_stream(changes(Release("3.6.16")), made, "3.6.16", None))
+    script = host_scripts.APPLY.text.replace("/opt", f"{top.parent}/opt")
+    done = subprocess.run(
+        ["sh", "-c", script], input=stream, capture_output=True, timeout=60
+    )
+    assert (done.returncode, done.stderr) == (0, b"")
+    return digest
+
+
 @pytest.mark.parametrize(
     "left",
     [("3.6.16.etcdops-old",), ("3.6.16", "3.6.16.etcdops-old")],
@@ -152,28 +175,30 @@ def test_release_is_replaced_after_a_killed_run(
     """The run was killed before or after it renamed the new release into place."""
     releases, top = tmp_path / "opt/etcd", tmp_path / "etcd-v3.6.16-linux-amd64"
     for directory in (top, *(releases / name for name in left)):
-        directory.mkdir(parents=True)
-        for program in ("etcd", "etcdctl", "etcdutl"):
-            (directory / program).write_text(
-                f"#!/bin/sh\necho etcd Version: 3.6.16 # {directory.name}\n"
-            )
+        put_binaries(directory)
         if is_ours:
             (directory / "archive.sha256").write_text("old\n")
-    parcel = tmp_path / "etcd.tar.gz"
-    subprocess.run(["tar", "-czf", parcel, "-C", tmp_path, top.name], check=True)
-    digest = hashlib.sha256(parcel.read_bytes()).hexdigest()
-    made = Archive("3.6.16", "amd64", parcel, digest, parcel.stat().st_size)
-    stream = b"".join(_tar_stream(changes(Release("3.6.16")), made, "3.6.16", None))
-    script = host_scripts.APPLY.text.replace("/opt", f"{tmp_path}/opt")
-    done = subprocess.run(
-        ["sh", "-c", script], input=stream, capture_output=True, timeout=60
-    )
-    assert (done.returncode, done.stderr) == (0, b"")
+    digest = install_release(top)
     assert [path.name for path in releases.iterdir()] == ["3.6.16"]
     assert (releases / "3.6.16/etcd").read_text() == (top / "etcd").read_text()
     assert (releases / "3.6.16/archive.sha256").read_text() == f"{digest}\n"
     is_shared = "3.6.16" in left and not is_ours
     assert (releases / "3.6.16/before-etcdops/etcd").exists() == is_shared
+
+
+def test_repeated_merge_keeps_the_files_of_the_other_installation(
+    tmp_path: Path,
+) -> None:
+    shared, top = tmp_path / "opt/etcd/3.6.16", tmp_path / "etcd-v3.6.16-linux-amd64"
+    put_binaries(shared)
+    put_binaries(top)
+    original = (shared / "etcd").read_text()
+    (shared / "db").write_text("their data")
+    for _ in range(2):
+        install_release(top)
+        assert (shared / "etcd").read_text() == (top / "etcd").read_text()
+        assert (shared / "before-etcdops/etcd").read_text() == original
+        assert (shared / "db").read_text() == "their data"
 
 
 def test_archive_is_sent_only_with_a_release(tmp_path: Path) -> None:
