@@ -260,6 +260,19 @@ def test_allow_damage_reports_the_lost_revisions(
     assert f"is missing changes between revisions {said};" in done.stderr
 
 
+def test_damaged_branch_and_leaf_pages_are_both_reported(read, tmp_path) -> None:
+    keys = {b"/%d" % revision: b"x" for revision in range(2, 7)}
+    data = bytearray(synthetic_snapshots.snapshot(keys))
+    leaf, branch = 3, 2 + len(keys)  # after two meta pages, each key has its own leaf
+    for page in (leaf, branch):
+        data[page * 4096 : (page + 1) * 4096] = bytes(4096)
+    snapshots.put(tmp_path / "a.db", bytes(data))
+    done = read("keys --allow-damage")
+    assert done.stdout.split() == ["/2", "/4", "/5", "/6"]
+    assert "may reappear" in done.stderr
+    assert "is missing changes between revisions 2 and 4;" in done.stderr
+
+
 def test_keys_are_found_despite_a_damaged_branch_page(read, tmp_path) -> None:
     whole = synthetic_snapshots.snapshot({b"/2": b"x", b"/3": b"x"})
     snapshots.put(tmp_path / "a.db", whole[:16384] + bytes(4096) + whole[20480:])

@@ -99,6 +99,24 @@ def test_last_change_is_derived_from_records_and_requests(name: str) -> None:
     assert not value or value in requests[change.entry - 1]
 
 
+@pytest.mark.parametrize(
+    ("has_alarm", "requests", "is_applied"),
+    [
+        (False, [put(b"b")], True),
+        (True, [put(b"b")], False),  # the alarm is older than the WAL
+        (True, [put(b"b"), ALARM], True),
+        (True, [ALARM, put(b"b")], False),
+    ],
+)
+def test_alarm_in_the_database_rejects_only_later_puts(
+    has_alarm: bool, requests: list[bytes], is_applied: bool
+) -> None:
+    entries = [WalEntry(index, 1, data) for index, data in enumerate(requests, 1)]
+    context = DatabaseContext(has_alarm=has_alarm)
+    found = find_last_changes([record(5, b"a")], lambda: iter(entries), context)
+    assert (b"k" in found.keys) == is_applied
+
+
 @pytest.mark.parametrize("ends_early", [False, True])
 def test_a_record_from_after_the_end_of_the_wal_is_kept(ends_early: bool) -> None:
     entries = [WalEntry(1, 1, put(b"old"))]

@@ -65,6 +65,14 @@ def test_file_is_written_without_the_store(run, store_is_down, tmp_path, capsys)
     assert document.items() >= expected.items()
 
 
+@pytest.mark.parametrize("store_is_down", ["files"], indirect=True)
+def test_empty_mount_point_of_a_failed_store_stays_empty(run, store_is_down, tmp_path):
+    (tmp_path / "store").mkdir()
+    with pytest.raises(NotStored):
+        backup(run, str(tmp_path / "copy.db"))
+    assert not [*(tmp_path / "store").iterdir()]
+
+
 def test_file_is_encrypted_without_the_store(run, store_is_down, tmp_path):
     key = pyrage.x25519.Identity.generate()
     age = f"age: {{recipients: [{key.to_public()}]}}, keep:"

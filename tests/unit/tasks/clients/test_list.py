@@ -8,9 +8,10 @@ import pytest
 from etcdops.pki.keystore import Keystore
 from etcdops.tasks.clients import users_and_roles
 from etcdops.tasks.clients.application import Application
-from etcdops.tasks.clients.list import list_
+from etcdops.tasks.clients.list import _row, list_
 from etcdops.tasks.clients.users_and_roles import Access, required_permissions
 from tests.support.builders.cluster_state import config
+from tests.support.builders.keystore import NOW
 from tests.support.builders.runs import build_run
 
 SHOP = Application(name="shop", prefix="/shop/")
@@ -51,6 +52,22 @@ def test_application_with_an_old_ca_needs_renewal(
     assert (
         listed(tmp_path, monkeypatch, Access(True, {"shop": ["shop"]}, ROLES)) == says
     )
+
+
+@pytest.mark.parametrize(
+    ("known", "agrees"),
+    [
+        (Access(True, {"shop": ["shop"]}, ROLES), True),
+        (Access(True), False),
+        (None, None),
+    ],
+    ids=["as recorded", "no user", "no member responds"],
+)
+def test_json_reports_agreement_only_if_a_member_responds(
+    tmp_path: Path, known: Access | None, agrees: bool | None
+) -> None:
+    keystore = Keystore(tmp_path, config().pki)
+    assert _row(keystore, SHOP, known, NOW)["agrees"] is agrees
 
 
 def listed(directory: Path, monkeypatch: pytest.MonkeyPatch, known: Access) -> str:

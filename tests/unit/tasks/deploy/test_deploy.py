@@ -15,6 +15,7 @@ from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.host_results import HostResults
+from etcdops.pki import revocation
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.cluster import (
     compare_data,
@@ -28,6 +29,7 @@ from etcdops.remote.hosts.resources import Change, File
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
+from etcdops.task_spec import TaskSpec
 from etcdops.tasks.deploy import deploy, guide_steps, phases, start_stop_restart
 from etcdops.tasks.deploy.plan import members_to_restart, members_to_start, plan_deploy
 from tests.support.builders.cluster_state import (
@@ -48,7 +50,7 @@ from tests.support.builders.cluster_state import (
     three,
     view,
 )
-from tests.support.builders.keystore import make_ca
+from tests.support.builders.keystore import NOW, make_ca
 from tests.support.fakes.fleet import PresetFleet
 
 pytestmark = pytest.mark.usefixtures("open_ports")
@@ -456,6 +458,68 @@ def test_only_a_member_that_has_failed_before_is_watched_for_a_while(
     run = run_with(three(serving, stopped))
     phases.check_cluster(run, plan_deploy(run, three(serving, stopped)))
     assert waits == [seconds]
+
+
+@pytest.mark.parametrize(
+    ("start", "restart", "was_healthy", "is_checked"),
+    [
+        ({}, {}, True, False),
+        ({"etcd02": "start"}, {}, True, True),
+        ({}, {"etcd02": "unit"}, True, True),
+        ({}, {}, False, True),
+    ],
+    ids=["no change", "start", "restart", "unhealthy before"],
+)
+def test_final_health_check_is_skipped_only_for_an_untouched_healthy_cluster(
+    log: Log,
+    monkeypatch: pytest.MonkeyPatch,
+    start: dict[str, str],
+    restart: dict[str, str],
+    was_healthy: bool,
+    is_checked: bool,
+) -> None:
+    later = HostResults(
+        {name: view(name, status=status(name, revision=50)) for name in NAMES}
+    )
+    waits, compared = [], []
+    monkeypatch.setattr(
+        health_gate, "wait_healthy", lambda run, settle: waits.append(settle) or later
+    )
+    monkeypatch.setattr(
+        compare_data, "require_same_data", lambda run, views: compared.append(views)
+    )
+    facts = three(serving, serving(view=view(healthy=was_healthy)))
+    run = run_with(facts)
+    plan = replace(plan_deploy(run, facts), start=start, restart=restart)
+    phases.check_cluster(run, plan)
+    assert bool(waits) == is_checked
+    assert compared == ([later] if restart else [])
+
+
+@pytest.mark.parametrize("has_list", [False, True])
+def test_dry_run_without_pki_plans_the_setting_for_an_unused_revocation_list(
+    tmp_path: Path, has_list: bool
+) -> None:
+    store = Keystore(tmp_path / "elsewhere", PkiSection())
+    make_ca(store, NOW)
+    pem = (store.directory / "ca.pem").read_text()
+    cas = {paths.CLIENT_CA: pem, paths.PEER_CA: pem}
+    crl = revocation.empty() if has_list else b""
+    facts = three(
+        lambda name: serving(name, ca_files=cas),
+        serving("etcd02", ca_files=cas, revocation_list=crl),
+    )
+    run = run_with(facts, dry_run=True, task=TaskSpec(name="deploy"))
+    run.config = config()
+    run.keystore = Keystore(tmp_path / "pki", PkiSection())
+    with_setting = [
+        name
+        for name, changes in plan_deploy(run, facts).changes.items()
+        for file in (change.resource for change in changes)
+        if isinstance(file, File) and file.path == paths.CONF
+        if desired.CLIENT_CRL_VARIABLE.encode() in file.content
+    ]
+    assert with_setting == (["etcd02"] if has_list else [])
 
 
 def test_all_members_of_a_new_cluster_are_started_together() -> None:

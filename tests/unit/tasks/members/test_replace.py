@@ -12,6 +12,7 @@ from etcdops.formats.etcd.releases import needs_all_voters_to_add_member
 from etcdops.host_results import HostResults
 from etcdops.remote.firewall.ports import RuleChanges
 from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.hosts.restart_state import RestartState
 from etcdops.remote.runs.steps import Step, run_steps
 from etcdops.tasks.members import add, replace
 from tests.support.builders.cluster_state import (
@@ -19,10 +20,12 @@ from tests.support.builders.cluster_state import (
     fresh,
     member,
     serving,
+    three,
     unstarted,
     view,
 )
 from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import PresetFleet
 
 REST = [member(f"etcd0{number}") for number in (1, 2, 3, 5)]  # etcd04 is being replaced
 
@@ -160,6 +163,28 @@ def test_serving_member_is_replaced_if_its_data_has_to_move() -> None:
     fact = serving("etcd03")
     found = replace.find_replaced(members, OLD, OLD, fact, to_other_dir=True)
     assert found == members[2]
+
+
+@pytest.mark.parametrize(
+    ("known", "is_removed"),
+    [
+        ({}, False),
+        ({"misplaced_data": "/srv/old"}, True),
+        ({"wal_path": "/mnt/old"}, True),
+        ({"data": "files"}, True),
+        ({"next_start": RestartState(lost=("database",))}, True),
+    ],
+    ids=["intact", "new data_dir", "new wal_dir", "missing WAL", "deleted database"],
+)
+def test_serving_member_is_removed_only_if_its_data_is_misplaced_or_lost(
+    monkeypatch: pytest.MonkeyPatch, known: dict[str, Any], is_removed: bool
+) -> None:
+    facts = three(serving, serving("etcd03", **known))
+    run = build_run(fleet=PresetFleet(facts))
+    monkeypatch.setattr(replace.Join, "plan", Mock())
+    third = run.config.member("etcd03")
+    plan = replace._plan(run, run, third, third, None)
+    assert plan.listed == (member("etcd03") if is_removed else None)
 
 
 @pytest.mark.parametrize(

@@ -111,6 +111,7 @@ def test_member_that_is_not_healthy_is_an_error(again: Any) -> None:
         # The user has edited the version, and deploy has suggested `inv upgrade`.
         ("3.7.1", ["3.6.14", "3.6.14"], "3.7.1"),
         ("3.6.16", ["3.6.16", "3.6.14"], "3.6.16"),
+        ("3.6.14", ["3.6.14", "3.6.9"], "3.6.14"),  # as text, 3.6.9 sorts last
         (VERSION, ["3.6.14"], VERSION),
         ("3.6.14", [], VERSION),  # no host responds; a later step fails
     ],
