@@ -61,7 +61,7 @@ back_to_container() { # from wherever the move has come to
     systemctl restart kubelet # or it may go on showing etcd as stopped
 }
 stay_outside() { # from here on there is no way back
-    [ ! -e "$moved" ] || mv -- "$moved/etcd.yaml" /etc/etcd/adopted/
+    [ ! -e "$moved/etcd.yaml" ] || mv -- "$moved/etcd.yaml" /etc/etcd/adopted/
     rm -rf -- "$moved"
     sync -f /etc
 }

@@ -94,3 +94,15 @@ def test_completed_move_keeps_the_manifest_and_is_not_rolled_back(
     assert host.files()["/etc/etcd/adopted/etcd.yaml"] == "their pod"
     assert host.files()[f"{paths.DATA_DIR}/member/db"] == "their data"
     assert host.is_active("etcd.service")
+
+
+def test_interrupted_completion_can_be_repeated(
+    fake_hosts: FakeHosts, host: FakeHost
+) -> None:
+    move(fake_hosts)
+    fail_once(host, "rm", "*moved-by-etcdops")
+    with pytest.raises(HostError):
+        call(fake_hosts, "stay_outside")
+    call(fake_hosts, "stay_outside")
+    assert host.files()["/etc/etcd/adopted/etcd.yaml"] == "their pod"
+    assert not host.path("/etc/kubernetes/moved-by-etcdops").exists()
