@@ -599,6 +599,20 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         ),
         [],
     ),
+    "each member has its own peer port": (
+        "reach",
+        hosts(
+            host(
+                fresh("etcd02"),
+                connections={("etcd03", 2580): Connection("blocked", "timeout")},
+            )
+        ),
+        [
+            "error etcd02: cannot reach etcd03 on port 2580: timeout; open port 2580 of"
+            " etcd03 to the other members in every firewall between"
+            " them, with a permanent rule"
+        ],
+    ),
     "nobody listens yet": ("reach", hosts(connecting(2380, "refused")), []),
     "a source address that the certificate does not name": (
         "reach",
