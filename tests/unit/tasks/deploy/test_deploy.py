@@ -234,6 +234,17 @@ def test_single_step_only_warns_about_needed_restarts(
     assert with_wal_dir.endswith("; inv restart")
 
 
+def test_install_is_advised_only_for_the_host_without_the_release(
+    log: Log, capsys: pytest.CaptureFixture[str]
+) -> None:
+    facts = three(plain, replace(plain("etcd03"), releases={}))
+    guide_steps.change_files(run_with(facts), desired.configure)
+    (advice,) = (
+        line for line in capsys.readouterr().err.splitlines() if "inv install" in line
+    )
+    assert advice.startswith("warning: etcd03: ")
+
+
 @pytest.mark.parametrize("is_installed", [False, True])
 def test_configure_applies_the_version_only_if_it_is_installed(
     log: Log, monkeypatch: pytest.MonkeyPatch, is_installed: bool

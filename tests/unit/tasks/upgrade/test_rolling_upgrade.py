@@ -263,6 +263,25 @@ def test_members_marked_removed_block_every_minor_upgrade_from_3_5(
     assert caught.value.failures == (refusal,)
 
 
+def test_member_that_cannot_be_rolled_back_gets_its_own_release_again(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def revert(self: RollingUpgrade, name: str) -> None:
+        raise HostError(rolling_upgrade.DATA_IS_NEWER)
+
+    installed = {}
+    monkeypatch.setattr(RollingUpgrade, "failed", ["etcd02"])
+    monkeypatch.setattr(RollingUpgrade, "_revert", revert)
+    monkeypatch.setattr(
+        RollingUpgrade,
+        "_install_on",
+        lambda self, name, run: installed.update({name: run.config.cluster.version}),
+    )
+    with pytest.raises(HostError, match="was reinstalled"):
+        rolling(UP, with_release(UP, ahead=["etcd02"]))._revert_failed()
+    assert installed == {"etcd02": UP.end}
+
+
 def test_rollback_ignores_the_checksum_of_the_new_archive() -> None:
     step = replace(rolling(NEXT), config=config(release={"sha256": "b" * 64}))
     assert step.old.config.release.sha256 == ""
