@@ -40,33 +40,35 @@ def query(run: Run, views: Views, manifest: Manifest, path: Path) -> DataByMembe
     """
     source = manifest.member
     witness, *others = candidates(views, manifest)
-    found: dict[str, MemberData] = {}
+    by_member: dict[str, MemberData] = {}
 
     def hash_members(names: Sequence[str]) -> None:
         answers = compare_data.query_at(run, views, manifest.revision, names)
-        found.update({name: answers.get(name, MemberData()) for name in names})
+        by_member.update({name: answers.get(name, MemberData()) for name in names})
 
     hash_members([witness])
-    seen = found[witness]
-    found[source] = _hash_like(seen, voters(views)[witness].version, manifest, path)
-    is_confirmed = seen.hash is not None and found[source].hash == seen.hash
+    reported = by_member[witness]
+    by_member[source] = _hash_like(
+        reported, voters(views)[witness].version, manifest, path
+    )
+    is_confirmed = reported.hash is not None and by_member[source].hash == reported.hash
     # etcd's own hash outranks ours, and also exists where we cannot compute one.
     if not is_confirmed and _has_source(views, manifest):
         hash_members([source])
-    if seen.hash is None or found[source].hash != seen.hash:
+    if reported.hash is None or by_member[source].hash != reported.hash:
         hash_members(others)
-    return HostResults(dict.fromkeys(views.names, MemberData()) | found)
+    return HostResults(dict.fromkeys(views.names, MemberData()) | by_member)
 
 
 def _hash_like(
-    seen: MemberData, version: str, manifest: Manifest, path: Path
+    reported: MemberData, version: str, manifest: Manifest, path: Path
 ) -> MemberData:
     """Return what the witness would have reported if it had the snapshot's data."""
     # Without any key, etcd also hashes the compacted records that it still has.
-    if seen.hash is None or not seen.keys or hashes_deleted_keys(version):
+    if reported.hash is None or not reported.keys or hashes_deleted_keys(version):
         return MemberData()
-    compacted = seen.compact_revision or 0
-    return replace(seen, hash=hash_of_file(path, manifest.revision, compacted))
+    compacted = reported.compact_revision or 0
+    return replace(reported, hash=hash_of_file(path, manifest.revision, compacted))
 
 
 def _has_source(views: Views, manifest: Manifest) -> bool:

@@ -76,11 +76,12 @@ def auth_enable(run: Run) -> None:
         _, access = users_and_roles.read(run, ())
         _test_access(run)
         steps = finish_enabling(run, access)
+        state = f"authentication is on, and {login_summary}"
         if not plan_lines(steps):
             run_steps([] if run.dry_run else steps)
-        elif execute_plan(run, steps, effects=()) is None:
-            return
-        run.ui.result(f"nothing to do: authentication is on, and {login_summary}")
+            run.ui.result(f"nothing to do: {state}")
+        elif execute_plan(run, steps, effects=()) is not None:
+            run.ui.result(state)
         return
     usage = lockout_checks.read_usage(run, facts)
     # Roles matter only if there are keys that a program must still be able to read.

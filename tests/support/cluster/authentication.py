@@ -66,6 +66,9 @@ def joins_and_leaves(project: Project, hosts: Hosts) -> None:
 
 def issues_no_limited_certificate(project: Project, reason: str) -> None:
     """Assert that both tasks refuse for ``reason``, and leave authentication off."""
+    files = project.files()
     for task in (("client.add", "shop", "/shop/", "--yes"), ("monitoring",)):
-        project.refuses(3, reason, "--unenforced", task=task, kind="limit-not-enforced")
+        project.inv(*task).failed(3, reason, "--unenforced")
+        assert "limit-not-enforced" in project.refusal_kinds()
+    assert project.files() == files
     assert "false" in project.inv("etcdctl", "auth", "status").ok().stdout

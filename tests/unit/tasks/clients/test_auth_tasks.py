@@ -252,7 +252,8 @@ def test_leftover_rescue_login_is_deleted_if_access_works(
     assert etcd.on
     assert (RESCUE_USER in etcd.users) is (has_user and dry_run)
     assert etcd.rescue_file.exists() is (has_file and dry_run)
-    assert etcd.run.ui.result.called is not (has_user and dry_run)
+    assert AuthRecord.read(etcd.run.keystore).enabled is not dry_run
+    assert etcd.run.ui.result.called is not dry_run
 
 
 def test_rescue_user_is_kept_while_access_is_denied(etcd: Cluster) -> None:

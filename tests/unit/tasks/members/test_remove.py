@@ -472,7 +472,7 @@ def test_removal_checks_for_certificates_that_still_grant_access(
         monkeypatch.setattr(remove.revoke_member, check, lambda _, *a: calls.append(a))
     cluster.remove("etcd03")
     others = three(serving).without(["etcd03"])
-    assert calls == [("etcd03", serving("etcd03"), others), ("etcd03", others)]
+    assert calls == [("etcd03", serving("etcd03"), others), ("etcd03",)]
 
 
 @pytest.mark.parametrize("is_member", [True, False])
