@@ -7,6 +7,7 @@ running them. This plugin collects once, and forks for each mutant.
 import os
 import signal
 import sys
+import tempfile
 import threading
 import time
 from collections import defaultdict
@@ -118,18 +119,21 @@ def _run_unchanged(tests: list[pytest.Item], area: Area) -> Baseline:
 def _pass_in_fork(baseline: Baseline, mutant: Mutant | None = None) -> bool:
     """Return whether the tests that reach ``mutant`` pass, or all tests without one."""
     tests = baseline.tests_of(mutant) if mutant else list(baseline.seconds)
-    child = os.fork()
-    if not child:
-        code = BROKEN
-        try:
-            _discard_output()
-            if mutant:
-                mutant.plant()
-            passed = all(_passes(test, baseline.seconds[test]) for test in tests)
-            code = SURVIVED if passed else CAUGHT
-        finally:
-            os._exit(code)
-    code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    # A mutant may overwrite or delete a relative path, so keep it out of the checkout.
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
+        child = os.fork()
+        if not child:
+            code = BROKEN
+            try:
+                os.chdir(directory)
+                _discard_output()
+                if mutant:
+                    mutant.plant()
+                passed = all(_passes(test, baseline.seconds[test]) for test in tests)
+                code = SURVIVED if passed else CAUGHT
+            finally:
+                os._exit(code)
+        code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
     if code not in (SURVIVED, CAUGHT, -signal.SIGPROF):
         pytest.exit(f"the tests could not be run with {mutant}")
     return code == SURVIVED

@@ -40,7 +40,7 @@ def copy(rebuilt=None, end=(2, 50), id_="c1", tail_problem="", last_write=0):
     return MemberCopy(
         Mock(),
         "etcd02",
-        Path(),
+        Path("/nonexistent"),  # reading a copy deletes its directory
         identity={"cluster_id": id_},
         wal=scanned,
         rebuilt=rebuilt,
