@@ -81,7 +81,9 @@ class AccessCutover:
         users = users_in(snapshot.path)
         was_on = record.enabled or permissions.is_still_enabled(users, record)
         recorded_users: Collection[str] = record.users
-        later = None if was_on else _later_backup(backups, old, snapshot)
+        present = _read_old(run, old)
+        queried_id = old.recorded_id if present else None
+        later = None if was_on else _later_backup(backups, queried_id, snapshot)
         if later and permissions.is_still_enabled(newest := users_in(later), record):
             was_on = True
             recorded_users = auth.manual_users(run, permissions.access_of(newest))
@@ -89,6 +91,7 @@ class AccessCutover:
             run,
             permissions.access_of(users),
             was_on,
+            present,
             other_logins=passwords.with_other_login(run.keystore, snapshot.path),
             recorded_users=recorded_users,
         )
@@ -102,10 +105,7 @@ class AccessCutover:
 
     def refreshed(self, old: OldCluster) -> Self:
         """Return a copy with the old cluster's current users, if they can be read."""
-        if old.with_quorum:
-            with tolerate(OpsError):
-                return replace(self, present=_read(self.run.only(old.with_quorum)))
-        return self
+        return replace(self, present=_read_old(self.run, old) or self.present)
 
     @property
     def _should_be_on(self) -> bool:
@@ -331,13 +331,21 @@ def _read(run: Run) -> Access:
     return users_and_roles.read(run, names | application.revoked_names(run.keystore))[1]
 
 
+def _read_old(run: Run, old: OldCluster) -> Access | None:
+    if old.with_quorum:
+        with tolerate(OpsError):
+            return _read(run.only(old.with_quorum))
+    return None
+
+
 def _later_backup(
-    backups: Backups | None, old: OldCluster, snapshot: Snapshot
+    backups: Backups | None, queried_id: str | None, snapshot: Snapshot
 ) -> Path | None:
     """Fetch the newest backup if it is the only evidence of the last cluster's users.
 
     pki.dir has no record if authentication was enabled with etcdctl, by an earlier
-    release, or from another project directory.
+    release, or from another project directory. ``queried_id`` is the cluster that has
+    just reported its users, if any.
     """
     if not backups:
         return None
@@ -346,10 +354,10 @@ def _later_backup(
         newest = next((line.bases[-1] for line in timelines if line.bases), None)
         if not newest or newest.sha256 == snapshot.info.sha256:
             return None
-        is_serving = old.with_quorum and old.recorded_id == newest.cluster_id
+        is_known = queried_id == newest.cluster_id
         own = snapshot.manifest
         is_same_cluster = own and own.cluster_id == newest.cluster_id
-        if is_serving or (is_same_cluster and snapshot.info.revision > newest.revision):
+        if is_known or (is_same_cluster and snapshot.info.revision > newest.revision):
             return None
         return backups.find(Backup(newest.name)).path
     except OpsError as error:

@@ -93,10 +93,13 @@ class ApplicationCutover:
             old_passwords=old_passwords,
             leases=holdings_in(snapshot.path, tuple(map(str.encode, prefixes))),
         )
-        return cutover.refreshed(old)
+        return cutover._with_keys_of(old)
 
     def refreshed(self, old: OldCluster) -> Self:
-        """Return a copy with the cluster's current keys, if they can be read."""
+        """Return a copy with the cluster's keys and users, if they can be read."""
+        return replace(self._with_keys_of(old), access=self.access.refreshed(old))
+
+    def _with_keys_of(self, old: OldCluster) -> Self:
         prefixes = clusters_in(self.restored)
         reading = (
             state_keys.read_from_cluster(self.run, *prefixes)
@@ -104,9 +107,7 @@ class ApplicationCutover:
             else None
         )
         present = reading.keys if reading else self.present
-        return replace(
-            self, old=old, present=present, access=self.access.refreshed(old)
-        )
+        return replace(self, old=old, present=present)
 
     @cached_property
     def postgres(self) -> list[patroni.PreservedCluster]:

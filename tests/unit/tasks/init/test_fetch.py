@@ -13,6 +13,7 @@ from etcdops import atomic_file
 from etcdops.config.edit_config import Draft
 from etcdops.config.load import ConfigError, parse_config
 from etcdops.errors import NeedsAttention, Refused, Unhealthy, UsageError
+from etcdops.host_results import HostResults
 from etcdops.pki import passwords, revocation
 from etcdops.pki.ca import LeafRequest
 from etcdops.pki.ca_rollover import CaRollover
@@ -28,6 +29,7 @@ from etcdops.tasks.init.adapt_config import with_store
 from etcdops.tasks.init.fetch import fetch_directory
 from etcdops.tasks.restore.access_cutover import AccessCutover
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
+from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.stale_directory import StaleDirectory
 from etcdops.tasks.status.collect import _read_store
 from tests.support.builders import keystore
@@ -126,7 +128,7 @@ def test_an_application_that_only_the_store_knows_is_locked_out(
         run = machines.run(name)
         path = snapshots.put(machines.root / "b.db", snapshots.content(golden))
         snapshot = SimpleNamespace(path=path)
-        access = AccessCutover.plan(run, None, snapshot, None)
+        access = AccessCutover.plan(run, OldCluster(HostResults({})), snapshot, None)
         handover = ApplicationCutover(run, None, snapshot, {}, access, as_it_is=False)
         StaleDirectory(run, machines.stored(name)).require_access(handover)
 

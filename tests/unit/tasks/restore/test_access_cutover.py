@@ -124,8 +124,7 @@ class Project:
 
     def plan(self, snapshot, **options) -> AccessCutover:
         old = OldCluster(three(serving if self.cluster else fresh))
-        cutover = AccessCutover.plan(self.run, old, snapshot, self.backups, **options)
-        return cutover.refreshed(old)
+        return AccessCutover.plan(self.run, old, snapshot, self.backups, **options)
 
     def restore(self, state: Etcd, can_edit: bool = True, **options) -> AccessCutover:
         snapshot = replace(self.snapshot(state), manifest=None)
@@ -289,6 +288,22 @@ def test_newest_backup_counts_unless_the_snapshot_is_later(
     project.store(etcd(), cluster_id, revision)
     project.cluster = Etcd() if is_serving else None
     assert project.plan(project.snapshot(etcd(False))).ends_on == is_on
+
+
+def test_newest_backup_stands_in_for_a_cluster_that_cannot_be_queried(project) -> None:
+    project.store(etcd())
+    project.cluster = replace(etcd(), rejected=())
+    assert project.plan(project.snapshot(etcd(False))).ends_on
+
+
+def test_authentication_that_is_enabled_after_the_plan_is_kept(project) -> None:
+    old = OldCluster(three(serving))
+    project.cluster = etcd(False)
+    cutover = project.plan(project.snapshot(etcd(False)))
+    project.cluster.on = True
+    assert not cutover.ends_on and (cutover := cutover.refreshed(old)).ends_on
+    project.cluster.rejected = ()
+    assert cutover.refreshed(old).ends_on
 
 
 @pytest.mark.parametrize("why", ["needed", "restored", "recorded", "empty store"])
