@@ -2,6 +2,7 @@
 
 import secrets
 from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 
 from etcdops.formats.etcd_files.bbolt import Database
@@ -46,14 +47,24 @@ def holdings_in(snapshot: Path, ignored_prefixes: tuple[bytes, ...] = ()) -> Hol
     return holdings
 
 
+@dataclass(frozen=True)
+class Revocation:
+    """The end of a lease, which deletes its keys. etcd logs an expiry this way too."""
+
+    lease: int
+
+
 class HeldKeys:
     """An index of ``holdings`` that finds the leases whose keys a request affects."""
 
     def __init__(self, holdings: Holdings) -> None:
         self._leases = {key: id_ for id_, keys in holdings.items() for key in keys}
 
-    def changed_by(self, operation: Operation) -> Iterator[int]:
+    def changed_by(self, operation: Operation | Revocation) -> Iterator[int]:
         """Yield each lease that may gain or lose a key, whichever branch is taken."""
+        if isinstance(operation, Revocation):
+            yield operation.lease
+            return
         for part in parts_of(operation):
             if isinstance(part, Put) and not part.keeps_lease:
                 previous = self._leases.get(part.key, 0)

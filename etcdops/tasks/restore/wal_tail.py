@@ -15,6 +15,7 @@ from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.raft_messages import RaftEntry
 from etcdops.formats.etcd_files.wal_entries import WalEntry, parse_request
+from etcdops.formats.etcd_state.leases import Revocation
 from etcdops.formats.etcd_state.operations import DECODERS, Operation
 from etcdops.recovery.store.fetch_file import fetch_file
 from etcdops.remote.ssh import Host
@@ -30,7 +31,7 @@ class WalCursor:
     # that record again proves that the next read continues the same files.
     _resume_at: tuple[int, int] = field(init=False, default=(0, 0))
 
-    def fetch(self, host: Host, work: Path) -> Iterator[Operation]:
+    def fetch(self, host: Host, work: Path) -> Iterator[Operation | Revocation]:
         """Yield the new requests on keys, including those that are not committed.
 
         Raise ``OpsError`` if any may be missing.
@@ -44,7 +45,7 @@ class WalCursor:
         finally:
             path.unlink(missing_ok=True)
 
-    def read(self, path: Path) -> Iterator[Operation]:
+    def read(self, path: Path) -> Iterator[Operation | Revocation]:
         start, crc = previous = self._resume_at
         with path.open("rb") as stream:
             for kind, content, checksum, end in wal.records(stream, crc):
@@ -52,6 +53,8 @@ class WalCursor:
                 request = entry and parse_request(entry)
                 if request and request.kind in DECODERS:
                     yield DECODERS[request.kind](request.content)
+                elif request and request.kind == "lease revoke":
+                    yield Revocation(read_fields(request.content)[0][1])
                 self._resume_at = previous
                 previous = start + end, checksum
         if previous == (start, crc):

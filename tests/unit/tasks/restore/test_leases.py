@@ -180,6 +180,9 @@ LAST_REQUESTS: dict[str, tuple[bytes, set[int]]] = {
     "unlocked": (delete(b"/lock/7"), {HOLDER}),
     "a prefix": (delete(b"/lock/", b"/lock0"), {HOLDER}),
     "all later keys": (delete(b"/m", b"\0"), {SERVICE}),
+    "expired": (root_request("lease revoke", (1, HOLDER)), {HOLDER}),
+    "revoked": (root_request("lease revoke", (1, SERVICE)), {SERVICE}),
+    "another lease revoked": (root_request("lease revoke", (1, 99)), set()),
 }
 
 
