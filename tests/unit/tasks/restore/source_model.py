@@ -101,6 +101,10 @@ class World:
             self._leads.append(Lead(kind, copy.name, copy.member, entry, replay))
 
 
+def is_refusal(choice: DataChoice) -> bool:
+    return bool(not choice.chosen or choice.rivals or choice.losses)
+
+
 def _candidate(copy: Copy, end: int, is_replayed: bool = False) -> Candidate:
     errors = {(revision, copy.member) for revision in copy.wrong}
     snapshot = SimpleNamespace(
