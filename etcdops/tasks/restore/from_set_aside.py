@@ -38,7 +38,8 @@ def read_set_aside(
     copies = [MemberCopy.with_wal(run, name, backups.work, aside) for name in names]
     copies.sort(key=lambda copy: copy.wal.end, reverse=True)
     # A host that had missed an earlier restore had the data of a different cluster.
-    [(id_, _)] = Counter(copy.cluster_id for copy in copies).most_common(1)
+    known_ids = [copy.cluster_id for copy in copies if copy.cluster_id]
+    [(id_, _)] = Counter(known_ids or [""]).most_common(1)
     own = [copy for copy in copies if copy.cluster_id == id_]
     own[0].rebuild()
     search = Search(backups, id_, overrides.trusted)

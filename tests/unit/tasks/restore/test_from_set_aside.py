@@ -66,6 +66,7 @@ CASES = {
     "on a minority": ([None, INTACT, None], False, False),
     "one missed a restore": ([FOREIGN, INTACT, INTACT], True, True),
     "one is unreadable": ([UNREADABLE, INTACT, INTACT], False, True),
+    "two are unreadable": ([UNREADABLE, UNREADABLE, INTACT], False, True),
     "doubtful": (
         [Data(12, RECENT, doubts=("a lost page",)), Data(0, RECENT), None],
         False,
@@ -80,7 +81,8 @@ def test_newest_right_data_is_complete_only_from_a_majority_without_doubt(
 ) -> None:
     assert read(sources, *hosts) == ((12, set()), is_complete)
     assert bool(sources.run.left_to_do) == is_left
-    assert ("is only on" in sources.warnings) == (hosts.count(None) == 2)
+    missing = hosts.count(None) + hosts.count(UNREADABLE)
+    assert ("is only on" in sources.warnings) == (missing == 2)
 
 
 def test_only_the_newest_database_and_one_witness_are_fetched(sources) -> None:
