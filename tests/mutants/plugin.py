@@ -24,6 +24,7 @@ from tests.mutants.verdict import complaints
 # without the mutant.
 SLOWDOWN = 3
 MARGIN_SECONDS = 2
+BLOCKED_SECONDS = 60  # for a mutant that waits forever, which takes no CPU time
 SURVIVED, BROKEN, CAUGHT = range(3)  # exit codes of a forked process
 
 
@@ -134,7 +135,7 @@ def _pass_in_fork(baseline: Baseline, mutant: Mutant | None = None) -> bool:
             finally:
                 os._exit(code)
         code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
-    if code not in (SURVIVED, CAUGHT, -signal.SIGPROF):
+    if code not in (SURVIVED, CAUGHT, -signal.SIGPROF, -signal.SIGALRM):
         pytest.exit(f"the tests could not be run with {mutant}")
     return code == SURVIVED
 
@@ -151,6 +152,7 @@ def _passes(test: pytest.Function, usual_seconds: float) -> bool:
     An error in a fixture propagates, so that it does not count as a catch.
     """
     signal.setitimer(signal.ITIMER_PROF, SLOWDOWN * usual_seconds + MARGIN_SECONDS)
+    signal.alarm(BLOCKED_SECONDS)
     test._initrequest()
     test.session._setupstate.setup(test)
     try:
