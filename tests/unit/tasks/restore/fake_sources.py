@@ -16,6 +16,7 @@ import pytest
 from etcdops.errors import DamagedData, OpsError
 from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.read_keys import read_changes
+from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.formats.etcd_files.wal import Position, WalBeginning
 from etcdops.formats.etcd_files.wal_entries import last_entry_in
 from etcdops.host_results import HostResults
@@ -88,6 +89,7 @@ class Sources:
     replay_error: OpsError | None = None
     trouble: str = ""
     read: list[str] = field(default_factory=list)
+    replays: int = 0
 
     def __post_init__(self) -> None:
         self.run = build_run(fleet=FakeFleet(), ui=Mock(), command="inv recover")
@@ -240,6 +242,7 @@ class Sources:
 
     def _replay(self, executor, timeline: Timeline, base: Snapshot | None, path: Path):
         assert executor.backups is self.backups and path.parent == self.work
+        self.replays += 1
         if self.replay_error:
             raise self.replay_error
         logged = {n for name, _ in timeline.wals for n in self.hosts[name].wal}
@@ -247,6 +250,8 @@ class Sources:
         records = []
         start = 1
         if base:
+            assert base.info.revision == verify_snapshot(base.path).revision
+            assert not base.manifest or base.manifest.cluster_id == timeline.id
             start = base.last_entry or last_entry_in(base.path)
             with Database(base.path) as db:
                 records = [*db.bucket(b"key")]

@@ -18,6 +18,7 @@ from etcdops.tasks.restore.search import Search
 from etcdops.tasks.restore.verdict import Overrides
 from tests.support.builders.cluster_state import config
 from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import FakeFleet
 
 
 def candidate(name, term, index, revision, **known) -> Candidate:
@@ -59,7 +60,7 @@ def search(monkeypatch, tmp_path) -> Search:
     """Return a search that knows only the survivor."""
     monkeypatch.setattr(searching, "compare_keys", lambda *_: KeyComparison())
     monkeypatch.setattr(searching, "last_entry_in", lambda path: 0)
-    run = build_run(config=config())
+    run = build_run(config=config(), fleet=FakeFleet())
     run.command = "inv recover"
     backups = SimpleNamespace(run=run, work=tmp_path)
     return Search(backups, "c1", is_isolated=True, candidates=[SURVIVOR])
@@ -98,6 +99,12 @@ CASES = {
         False,
         "the WAL is torn",
     ),
+    "one behind, up to damage at the end of its WAL": (
+        copy(candidate("etcd02", 2, 49, 39), (2, 49), tail_problem="x"),
+        False,
+        False,
+        "",
+    ),
     "behind, up to damage at the end of its WAL": (
         copy(candidate("etcd02", 2, 45, 35), (2, 45), tail_problem="x"),
         False,
@@ -126,6 +133,7 @@ def test_database_is_used_if_it_is_newer_and_the_rest_is_named(
     reasons = [*verdict.unused_data(search, choice)]
     assert len(reasons) == bool(why)
     for reason in reasons:
+        assert "etcd02" in reason.message
         assert why in reason.message and "snapshot.rebuild" in reason.hint
 
 
@@ -171,7 +179,9 @@ def test_wal_that_could_not_be_fetched_blocks_only_if_it_may_be_readable(
     monkeypatch.setattr(MemberCopy, "_read_wal", Mock(side_effect=error))
     search.add_copy(MemberCopy.with_wal(search.run, "etcd02", tmp_path))
     choice = search.choose()
-    assert choice.omitted and bool(choice.losses) == blocks
+    (trace,) = choice.omitted
+    assert (trace.source, trace.origin) == ("the data of etcd02", "etcd02")
+    assert bool(choice.losses) == blocks
 
 
 @pytest.mark.parametrize("is_damaged", [False, True])

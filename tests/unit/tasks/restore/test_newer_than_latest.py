@@ -108,10 +108,13 @@ def test_later_entries_that_changed_nothing_are_no_loss(sources) -> None:
 
 
 def test_backup_that_differs_does_not_dispute_the_verified_snapshot(sources) -> None:
+    sources.hosts = {"etcd02": Data(LATEST, range(6, 11))}
     sources.backup("etcd01", LATEST, [3])
-    sources.backup("etcd02", LATEST + 1, [3], purpose="rescue")
+    sources.backup("etcd03", LATEST - 1, [4])
+    sources.backup("etcd02", LATEST - 2)
     assert not check(sources, accepts_loss=True)
-    assert "differs" not in sources.warnings
+    assert len(sources.read) == 3 and "differs" not in sources.warnings
+    assert not sources.run.ui.line.called  # it is neither confirmed nor unconfirmed
 
 
 def test_newer_rescue_backup_is_offered(sources) -> None:

@@ -15,10 +15,12 @@ from etcdops.errors import (
     UsageError,
 )
 from etcdops.formats.etcd_files.read_keys import count_keys
+from etcdops.formats.etcd_files.wal import Position
 from etcdops.recovery.store.store import AccessDenied
 from etcdops.tasks.restore import verdict
-from etcdops.tasks.restore.candidates import ARCHIVE, WAL_ORIGIN
+from etcdops.tasks.restore.candidates import ARCHIVE, WAL_ORIGIN, Trace
 from etcdops.tasks.restore.choice import DataChoice
+from etcdops.tasks.restore.member_copy import MemberCopy
 from etcdops.tasks.restore.verdict import Overrides
 from tests.support.builders.cluster_state import NAMES, status
 from tests.unit.tasks.restore.fake_sources import Data, Sources, contents
@@ -51,16 +53,18 @@ def test_survivor_is_continued_with_the_wal_of_a_damaged_member(sources) -> None
     choice = search.choose()
     assert result(choice) == RIGHT
     assert choice.chosen.source == "the database of etcd03 with the WAL"
-    assert not choice.is_verified
+    assert (choice.chosen.origin, choice.is_verified) == ("etcd03", False)
+    assert sources.replays == 1
 
 
 @pytest.mark.parametrize(("entry", "is_enough"), [(4, False), (5, True), (11, True)])
 def test_backup_is_continued_only_by_a_wal_without_a_gap(sources, entry, is_enough):
     sources.hosts = {"etcd02": Data(0, RECENT)}
-    sources.backup("etcd01", entry)
+    name = sources.backup("etcd01", entry)
     choice = sources.search("etcd02").choose()
     assert contents(choice.chosen.snapshot) == (12 if is_enough else entry, set())
     assert [loss.origin for loss in choice.losses] == ["etcd02"] * (not is_enough)
+    assert choice.chosen.source.startswith(name) and sources.replays == is_enough
 
 
 def test_archive_closes_the_gap_before_the_wal(sources) -> None:
@@ -106,7 +110,7 @@ def test_archive_is_compared_by_its_last_entry_as_well_as_its_revision(sources) 
     assert result(sources.search("etcd02").choose()) == RIGHT
     search = sources.search("etcd02")
     search.executor.archive_of = lambda _: Mock(
-        entries_from=lambda first: [SimpleNamespace(term=3, index=first)]
+        entries_from=lambda first: [SimpleNamespace(term=2, index=first + 1)]
     )
     assert [trace.origin for trace in search.choose().omitted] == [ARCHIVE]
 
@@ -121,6 +125,7 @@ def test_replay_keeps_the_doubts_of_its_database_and_adds_its_own(sources) -> No
     assert result(choice) == RIGHT
     first, second = verdict.doubts(choice)
     assert "a lost page" in first and "a WAL is torn" in second
+    assert choice.chosen.seems_damaged
 
 
 @pytest.mark.parametrize(("end", "is_verified"), [(7, True), (6, False)])
@@ -150,9 +155,18 @@ def test_sign_of_damage_decides_between_two_replays(sources) -> None:
 
 def test_complete_wal_needs_no_database_or_witness(sources) -> None:
     sources.hosts = {"etcd02": Data(12, ALL, [3])}
-    choice = sources.search("etcd02").choose()
+    search = sources.search("etcd02")
+    choice = search.choose()
     assert result(choice) == RIGHT
     assert (choice.chosen.origin, choice.is_verified) == (WAL_ORIGIN, True)
+
+
+def test_second_choice_repeats_no_replay(sources) -> None:
+    sources.hosts = {"etcd02": Data(0, ALL)}
+    sources.replay_error = DiskFull("no space")
+    search = sources.search("etcd02")
+    assert not (search.choose().chosen or search.choose().chosen)
+    assert sources.replays == 1
 
 
 def restored(sources: Sources, first_revision: int = 5) -> None:
@@ -372,3 +386,92 @@ def test_snapshot_that_fails_its_audit_is_dropped_with_its_replay(sources, is_wa
     choice = search.choose()
     assert (choice.chosen.origin, search.wanted) == (name, None)
     assert choice.losses and "a key is missing" in sources.warnings
+
+
+def test_other_data_that_fails_its_audit_leaves_the_remaining_leads(sources) -> None:
+    sources.hosts = {
+        "etcd02": Data(12, range(12, 13), doubts=("certain",)),
+        "etcd03": Data(8, range(0)),
+    }
+    search = sources.search()
+    search.read_running("etcd02")
+    search.read_running("etcd03")
+    search.trusted = "etcd02"
+    choice = search.choose()
+    assert choice.chosen.origin == "etcd03" and not search.wanted
+    assert sources.replays == 0
+
+
+def test_stopped_members_data_wins_against_its_earlier_snapshot(sources) -> None:
+    sources.hosts = {"etcd02": Data(12, RECENT)}
+    search = sources.search()
+    search.read_running("etcd02")
+    search.add_saved(saved := sources.saved("etcd02"))
+    assert search.choose().chosen.snapshot is saved.snapshot
+
+
+@pytest.mark.parametrize("kind", ["database", "running member", "backup"])
+def test_trusted_copy_is_read_although_two_others_agree(sources, kind: str) -> None:
+    sources.hosts = {name: Data(12, range(0), [3]) for name in NAMES[:2]}
+    sources.hosts["etcd03"] = Data(12, RECENT)
+    trusted = sources.backup("etcd03", 12) if kind == "backup" else "etcd03"
+    search = sources.search(trusted=trusted)
+    for name in NAMES[:2]:
+        search.read_running(name)
+    if kind == "running member":
+        search.add_running("etcd03", status("etcd03", revision=12, applied=12))
+    if kind == "database":
+        search.add_copy(MemberCopy.with_wal(sources.run, "etcd03", sources.work))
+    assert result(search.choose()) == RIGHT
+
+
+def test_backup_from_another_member_is_the_cheapest_witness(sources) -> None:
+    sources.hosts = dict.fromkeys(NAMES, Data(12, RECENT))
+    sources.backup("etcd01", 12, purpose="rescue")
+    other = sources.backup("etcd02", 12)
+    search = sources.search()
+    search.wanted = search.read_running("etcd01")
+    search.add_running("etcd03", status("etcd03", revision=12, applied=12))
+    assert search.choose().is_verified and sources.read == ["etcd01", other]
+
+
+def test_backup_of_a_later_term_supersedes_a_longer_wal(sources) -> None:
+    sources.backup("etcd01", 12)
+    search = sources.search()
+    search.traces.append(Trace("etcd02", "etcd02", Position(1, 20)))
+    search.traces.append(Trace("etcd03", "etcd03", Position(2, 12)))
+    assert result(search.choose()) == RIGHT
+
+
+def test_replay_beyond_the_wanted_data_is_reported_under_the_wal(sources) -> None:
+    sources.hosts = {"etcd01": Data(0, RECENT), "etcd02": Data(8, range(0))}
+    sources.backup("etcd03", 7)
+    search = sources.search("etcd01")
+    search.wanted = search.read_running("etcd02")
+    assert [loss.origin for loss in search.choose().losses] == ["etcd01"]
+
+
+def test_hint_for_the_wanted_data_is_not_used_for_its_substitute(sources) -> None:
+    sources.hosts = {"etcd01": Data(0, range(11, 13)), "etcd02": Data(8, range(6, 9))}
+    error = refusal(sources.search("etcd01", "etcd02"), lambda trace: "use it")
+    assert "snapshot.rebuild" in error.hint
+
+
+def test_wanted_data_returns_if_the_trusted_copy_fails_its_audit(sources) -> None:
+    sources.hosts = {
+        "etcd01": Data(12, range(0)),
+        "etcd02": Data(12, range(0), [3], ("certain",)),
+    }
+    search = sources.search(trusted="etcd02")
+    search.wanted = search.read_running("etcd01")
+    search.read_running("etcd02")
+    choice = search.choose()
+    assert choice.chosen is search.wanted and choice.chosen.origin == "etcd01"
+
+
+def test_database_is_checked_itself_if_its_snapshot_fails_the_audit(sources) -> None:
+    sources.hosts = {"etcd02": Data(12, RECENT, doubts=("certain",))}
+    search = sources.search()
+    search.add_saved(sources.saved("etcd02"))
+    choice = search.choose()
+    assert choice.chosen.source == "the database of etcd02" and choice.is_doubtful
