@@ -205,7 +205,7 @@ def store_after_restore(hosts: Hosts, monkeypatch, error: OpsError | None) -> No
 
     def fetch(self, run, aside: str, path, clean_stops):
         assert (run, aside, clean_stops) == (hosts.run, ASIDE, {"etcd01": 1})
-        if isinstance(error, DiskFull):
+        if isinstance(error, DiskFull | HostError):
             raise error
         manifest = hosts.sources.snapshot(11, path=path).manifest
         if error:
@@ -226,6 +226,7 @@ def store_after_restore(hosts: Hosts, monkeypatch, error: OpsError | None) -> No
     [
         (None, None, [11]),
         (OpsError("in doubt"), None, [12]),
+        (HostError("not fetched"), None, [12]),
         (DiskFull("no space"), None, []),
         (None, OpsError("no store"), []),
         (OpsError("in doubt"), OpsError("no store"), []),
