@@ -12,6 +12,7 @@ from etcdops.formats.etcd_files.verify import seal
 from etcdops.formats.etcd_state.keys import encode_revision
 from etcdops.recovery.data_dir.key_comparison import KeyComparison, compare_keys
 from etcdops.recovery.snapshots.snapshot import Snapshot
+from tests.unit.recovery.data_dir.synthetic import record, write_snapshot
 
 
 def snapshot(path: Path, writes: str, compacted: int = 0, lost: int = 0) -> Snapshot:
@@ -67,6 +68,29 @@ CASES = {
     ),
     "other key at the end": (("a=1 x=1",), (HISTORY,), KeyComparison(3, 3, True, True)),
     "skipped write": (("a=1 c=1 a=2",), (HISTORY,), KeyComparison(3, 4, True, True)),
+    "compacted at its end": ((HISTORY, 8), (HISTORY,), SAME),
+    "lost key, compacted where the other ends": (
+        ("a=1 b=1 c=1",),
+        (HISTORY, 4, 3),
+        KeyComparison(3, 3),
+    ),
+    "empty": (("",), (HISTORY,), SAME),
+    "both empty": (("",), ("",), SAME),
+    "other values to the end": (
+        ("a=1 b=9 c=9",),
+        (HISTORY,),
+        KeyComparison(3, 4, is_fork=True),
+    ),
+    "other writes from the start": (
+        ("x=1",),
+        (HISTORY,),
+        KeyComparison(2, 2, is_fork=True),
+    ),
+    "more writes after a lost record": (
+        ("a=1 b=1 c=9", 0, 3),
+        (HISTORY,),
+        KeyComparison(3, 4, is_fork=True),
+    ),
     "two wrong values": (("a=9 b=9 c=1",), (HISTORY,), KeyComparison(2, 3)),
 }
 
@@ -75,6 +99,26 @@ CASES = {
 def test_comparison_finds_every_difference(tmp_path, first, second, expected):
     pair = snapshot(tmp_path / "1", *first), snapshot(tmp_path / "2", *second)
     assert compare_keys(*pair) == compare_keys(*reversed(pair)) == expected
+
+
+def test_undecodable_record_in_the_compacted_history_is_a_difference(tmp_path):
+    intact = [record(3, b"1")]
+    damaged = [(encode_revision(2), record(2, b"long")[1][:-1]), *intact]
+    first = write_snapshot(tmp_path / "1", intact, compacted=3)
+    second = write_snapshot(tmp_path / "2", damaged, compacted=3)
+    assert compare_keys(first, second) == KeyComparison(2, 2)
+
+
+def test_damage_within_a_transaction_is_no_fork(tmp_path):
+    place, data = record(2, b"1")
+    pair = [
+        write_snapshot(
+            tmp_path / key,
+            [(place, data), (place[:-1] + b"\1", record(2, b"1", key.encode())[1])],
+        )
+        for key in "xy"
+    ]
+    assert compare_keys(*pair) == KeyComparison(2, 2)
 
 
 @settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture])
