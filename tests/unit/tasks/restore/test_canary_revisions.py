@@ -2,19 +2,25 @@
 
 import base64
 import json
+from itertools import islice
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 
+from etcdops.errors import HostError
 from etcdops.formats.etcd_files import wal
+from etcdops.formats.etcd_files.canary_writes import MAX_REVISIONS
 from etcdops.formats.etcd_files.protobuf import message
 from etcdops.formats.etcd_files.wal import Position
 from etcdops.recovery.data_dir.key_comparison import KeyComparison
 from etcdops.recovery.data_dir.wal_scan import ScannedWal
+from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan.coverage import NO_DAMAGE
 from etcdops.recovery.plan.omitted_writes import omitted_write_reasons
+from etcdops.remote.cluster.cluster_etcdctl import LONG_RUNNING
+from etcdops.tasks.restore import canary_revisions
 from etcdops.tasks.restore.canary_revisions import CanaryRevisions, WatchOutput
 from etcdops.tasks.restore.candidates import Candidate, Trace
 from etcdops.tasks.restore.choice import DataEvidence, choose
@@ -107,9 +113,73 @@ def test_watched_revision_is_discounted_only_if_it_changes_nothing_else() -> Non
     output = WatchOutput(last=6)
     output.read(response((2, KEY), (3, b"/a"), (4, KEY), (4, b"/a")))
     output.read(response((5, KEY))[:-5])
+    for line in ("{}", '{"Events": null}'):
+        output.read(line)
     output.read(response((6, KEY), (7, KEY)))
     assert output.canary_revisions == {2, 6}
     assert not [*output.wait()]
+
+
+@pytest.mark.parametrize(
+    ("revisions", "ends"), [([4, 5], False), ([5, 6], True), ([3, 4, 5], True)]
+)
+def test_watch_ends_at_the_last_revision_or_after_too_much_output(
+    monkeypatch, revisions: list[int], ends: bool
+) -> None:
+    monkeypatch.setattr(canary_revisions, "MAX_BYTES", 2 * len(response((2, KEY))))
+    output = WatchOutput(last=6)
+    for revision in revisions:
+        output.read(response((revision, KEY)))
+    assert next(output.wait(), None) == (None if ends else b"")
+
+
+def test_watch_ends_after_its_time_limit(monkeypatch) -> None:
+    monkeypatch.setattr(canary_revisions, "MAX_SECONDS", 0.01)
+    assert not [*islice(WatchOutput(last=6).wait(), 1)]
+
+
+LAST = MAX_REVISIONS + 10
+
+
+@pytest.mark.parametrize(
+    ("revision", "state", "expected"),
+    [
+        (LAST - 3, {}, {LAST - 2, LAST}),
+        (LAST - 2, {}, {LAST}),
+        (LAST - 1, {}, {LAST}),
+        (LAST, {}, set()),
+        (10, {}, {LAST - 2, LAST}),
+        (9, {}, set()),
+        (LAST - 3, {"with_quorum": []}, set()),
+        (LAST - 3, {"split": True}, set()),
+        (LAST - 3, {"cluster_ids": {0xC1, 0xC2}}, set()),
+        (LAST - 3, {"with_quorum": ["etcd03"]}, set()),  # its host is down
+    ],
+)
+def test_history_is_watched_only_near_the_end_of_one_serving_cluster(
+    monkeypatch, revision: int, state: dict, expected: set[int]
+) -> None:
+    history = {LAST - 2: KEY, LAST - 1: b"/orders/1", LAST: KEY, LAST + 1: KEY}
+    repository = Mock()
+
+    def watch(run, name, args, stdin, script, *, relay, timeout) -> None:
+        *words, first, output = args
+        assert (words, output) == (["watch", "", "--prefix"], "--write-out=json")
+        assert (run, script) == (repository.run, LONG_RUNNING)
+        assert timeout > canary_revisions.MAX_SECONDS
+        if name != "etcd02":
+            raise HostError("down")
+        start = int(first.removeprefix("--rev="))
+        assert start <= LAST  # otherwise it would wait for a write
+        for change in history.items():
+            if change[0] >= start:
+                relay[0](f"{response(change)}\n".encode())
+        assert not [*stdin]
+
+    monkeypatch.setattr(canary_revisions, "run_etcdctl", watch)
+    healthy = {"with_quorum": ["etcd02"], "split": None, "cluster_ids": {0xC1}}
+    old = SimpleNamespace(revision=LAST, **healthy | state)
+    assert CanaryRevisions(repository, old).after(revision) == expected
 
 
 @pytest.mark.parametrize(
@@ -117,12 +187,22 @@ def test_watched_revision_is_discounted_only_if_it_changes_nothing_else() -> Non
     [(0xC1, False, 1), (0xC1, True, 3), (0xC2, False, 3)],
 )
 def test_stored_writes_are_discounted_only_with_the_same_history(
-    timeline: int, has_rolled_back: bool, omitted: int
+    monkeypatch, timeline: int, has_rolled_back: bool, omitted: int
 ) -> None:
     """The store ends at revision 40."""
-    canary = CanaryRevisions(Mock(), SimpleNamespace(cluster_ids={timeline}))
-    canary.after = lambda revision: {38, 40, 41}
-    canary.has_rolled_back = has_rolled_back
+    repository = Mock()
+    canary = CanaryRevisions(repository, SimpleNamespace(cluster_ids={timeline}))
+    canary.after = {37: {38, 40, 41}}.get
+
+    def query_members(run, also):
+        assert (run, also) == (repository.run, rollback.PROBES)
+        return "views"
+
+    def find(*args):
+        return Mock() if has_rolled_back and args == (repository, "views") else None
+
+    monkeypatch.setattr(canary_revisions, "query_members", query_members)
+    monkeypatch.setattr(rollback, "find", find)
     store = catalog(ARCHIVE, BACKUPS)
     (reason,) = omitted_write_reasons(store, ID, 37, NO_DAMAGE, canary.in_store)
     assert reason.message.startswith(f"this omits {omitted} stored write")

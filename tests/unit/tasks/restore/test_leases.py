@@ -5,12 +5,14 @@ import shutil
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import MagicMock, Mock
 
 import pytest
 
-from etcdops.errors import DiskFull, HostError
+from etcdops import host_scripts
+from etcdops.errors import DamagedData, DiskFull, HostError, Reason
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.bbolt import Database
@@ -19,8 +21,9 @@ from etcdops.formats.etcd_files.crc32c import crc32c
 from etcdops.formats.etcd_files.protobuf import message, read_fields
 from etcdops.formats.etcd_files.read_keys import read_changes
 from etcdops.formats.etcd_files.verify import seal, verify_snapshot
+from etcdops.formats.etcd_files.wal_entries import last_entry_in
 from etcdops.formats.etcd_state.keys import encode_revision
-from etcdops.formats.etcd_state.leases import holdings_in
+from etcdops.formats.etcd_state.leases import holdings_in, renumber
 from etcdops.host_results import HostResults
 from etcdops.paths import ROOT
 from etcdops.recovery.replay.etcd_requests import root_request
@@ -32,9 +35,10 @@ from etcdops.tasks.restore.application_cutover import ApplicationCutover
 from etcdops.tasks.restore.leases import LeaseCutover
 from etcdops.tasks.restore.old_cluster import OldCluster
 from tests.support.builders.cluster_state import NAMES, config, fresh, serving
+from tests.support.fakes.fleet import FakeFleet
 
 Change = tuple[bytes, int, int]  # the key, its creation revision or 0, and its lease
-HOLDER, IDLE, SERVICE = IDS = 7, 8, (1 << 64) - 9  # the last is negative in etcd
+HOLDER, IDLE, SERVICE = IDS = 1, 8, (1 << 64) - 9  # the last is negative in etcd
 BACKUP: list[Change] = [(b"/lock/7", 2, HOLDER), (b"/up", 3, SERVICE), (b"/a", 4, 0)]
 ENTRY = 10  # the last one in every snapshot
 TTL = 30
@@ -77,9 +81,11 @@ class Log:
 
     def add(self, request: bytes = b"") -> None:
         self.index += 1
-        entry = message((2, 1), (3, self.index), (4, request))
-        self.crc = crc32c(self.crc, entry)
-        self.data += wal.encode_record(wal.ENTRY, entry, self.crc)
+        self.append(wal.ENTRY, message((2, 1), (3, self.index), (4, request)))
+
+    def append(self, kind: int, content: bytes) -> None:
+        self.crc = crc32c(self.crc, content)
+        self.data += wal.encode_record(kind, content, self.crc)
 
 
 @dataclass
@@ -109,7 +115,8 @@ class Restore:
 
 @pytest.fixture
 def run(tmp_path: Path) -> Run:
-    run = Run(tmp_path / "config.yaml", MagicMock())
+    fleet = FakeFleet(lambda name: SimpleNamespace(name=name, run=Mock()))
+    run = Run(tmp_path / "config.yaml", MagicMock(), _fleet=fleet)
     run.config = config()
     return run
 
@@ -121,10 +128,14 @@ def restore(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Restor
         log.add(put(b"/in-the-snapshot", IDLE))
 
     def take_snapshot(run: Run, views: object, path: Path) -> None:
+        assert run is restore.run and views
         snapshot(path, restore.current, restore.current_ids)
 
-    def fetch_file(host: Any, script: Any, path: Path, progress: object) -> None:
-        path.write_bytes(restore.logs[host.name].data[int(script.args[-1]) :])
+    def fetch_file(host: Any, script: Any, path: Path, progress: Any) -> None:
+        name, entry, skipped = script.args
+        assert (name, entry) == (host_scripts.WAL_TAIL, str(ENTRY + 1))
+        progress(host.name, 0, 0)
+        path.write_bytes(restore.logs[host.name].data[int(skipped) :])
 
     monkeypatch.setattr(create, "snapshot_cluster", take_snapshot)
     monkeypatch.setattr(wal_tail, "fetch_file", fetch_file)
@@ -178,6 +189,10 @@ LAST_REQUESTS: dict[str, tuple[bytes, set[int]]] = {
     "locked in a transaction": (root_request("txn", (2, NESTED_PUT)), {IDLE}),
     "taken over": (put(b"/lock/7", IDLE), {HOLDER, IDLE}),
     "unlocked": (delete(b"/lock/7"), {HOLDER}),
+    "a range from its key": (delete(b"/lock/7", b"/lock0"), {HOLDER}),
+    "another key deleted": (delete(b"/a"), set()),
+    "an unreadable request": (message((4, b"\xff")), {*IDS}),
+    "an unknown field": (root_request("txn", (2, message((4, b"\x48\1")))), {*IDS}),
     "a prefix": (delete(b"/lock/", b"/lock0"), {HOLDER}),
     "all later keys": (delete(b"/m", b"\0"), {SERVICE}),
     "expired": (root_request("lease revoke", (1, HOLDER)), {HOLDER}),
@@ -198,6 +213,29 @@ def test_request_just_before_the_stop_counts(
     restore.logs[member].add(request)
     assert cutover.catch_up() == bool(ended)
     assert restore.surviving(cutover) == {*IDS} - ended
+
+
+@pytest.mark.parametrize(
+    ("kind", "content", "ended"),
+    [
+        (wal.SNAPSHOT, message((1, ENTRY), (2, 1)), set()),
+        (wal.SNAPSHOT, message((1, ENTRY + 1), (2, 1)), {*IDS}),
+        (wal.STATE, message((1, ENTRY + 2), (3, ENTRY + 2)), set()),
+        (
+            wal.ENTRY,
+            message((1, 1), (2, 1), (3, ENTRY + 1), (4, delete(b"/up"))),
+            set(),
+        ),
+    ],
+    ids=["own snapshot", "the leader's snapshot", "commit", "change of members"],
+)
+def test_other_records_matter_only_if_they_skip_entries(
+    restore: Restore, kind: int, content: bytes, ended: set[int]
+) -> None:
+    cutover = restore.plan()
+    restore.logs[NAMES[1]].append(kind, content)
+    cutover.catch_up()
+    assert cutover.ended == ended
 
 
 @pytest.mark.parametrize("fault", ["gap", "damage", "other files", "no response"])
@@ -249,6 +287,7 @@ def test_recovery_keeps_leases_only_if_no_write_can_be_lost(
     cutover = LeaseCutover.for_recovery(
         restore.run, path.parent, holdings_in(path), old, is_complete=is_complete
     )
+    assert not cutover.catch_up()
     assert restore.surviving(cutover) == {*kept}
 
 
@@ -264,8 +303,10 @@ def test_keys_of_ended_leases_are_unchanged_and_get_a_full_ttl(
     assert after == before
     held = sorted(sorted(keys.items()) for keys in holdings_in(ended.path).values())
     assert held == [[], [(b"/lock/7", 2)], [(b"/up", 3)]]
+    assert last_entry_in(ended.path) == ENTRY
     with Database(ended.path) as db:
         for id_, record in db.bucket(b"lease"):
+            assert len(id_) == 8
             assert read_fields(record)[0] == {1: int.from_bytes(id_), 2: TTL}
 
 
@@ -296,7 +337,9 @@ def test_restart_is_requested_if_the_leases_cannot_be_ended(
     restore: Restore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(shutil, "disk_usage", lambda _: Mock(free=0))
-    assert restore.surviving(restore.plan(other=True)) == {*IDS}
+    restore.run.left_to_do.append(Reason("something else"))
+    for _ in range(2):
+        assert restore.surviving(restore.plan(other=True)) == {*IDS}
     assert restart_hints(restore.run) == [leases.RESTART_LOCK_HOLDERS]
 
 
@@ -308,3 +351,14 @@ def test_undo_asks_for_a_restart_only_if_the_restored_data_has_served(
     state = RestoreState(swapped=("ID",), blocked_by=blocked_by)
     interrupted._undo_and_report(run, cluster(restore=state))
     assert bool(restart_hints(run)) == (not blocked_by)
+
+
+def test_undecodable_record_is_damage_in_the_snapshot(tmp_path: Path) -> None:
+    with Database(snapshot(tmp_path / "a.db", BACKUP).path) as db:
+        buckets = {name: [*db.bucket(name)] for name in db.buckets()}
+    path = tmp_path / "damaged.db"
+    write_database(path, buckets | {b"key": [(encode_revision(2), b"\xff")]})
+    with pytest.raises(DamagedData, match=path.name):
+        holdings_in(path)
+    with pytest.raises(DamagedData, match=path.name):
+        renumber(path, [HOLDER], tmp_path / "b.db")
