@@ -27,6 +27,7 @@ from etcdops.tasks.restore.access_cutover import (
 from etcdops.tasks.restore.old_cluster import OldCluster
 from tests.support.builders.cluster_state import (
     CLUSTER_ID,
+    NAMES,
     config,
     fresh,
     serving,
@@ -73,6 +74,7 @@ class Project:
         self.cluster: Etcd | None = None
         self.backups: SimpleNamespace | None = None
         self.run = build_run(
+            config=config(members=NAMES[:1]),
             keystore=Keystore(directory, config().pki),
             credentials=Credentials(),
             ui=Mock(),
@@ -91,7 +93,7 @@ class Project:
             (directory / "password").write_text(password)
 
     def configure(self, *, tls: bool, login: Credentials) -> None:
-        settings = config(tls=tls)
+        settings = config(members=NAMES[:1], tls=tls)
         auth = settings.auth.model_copy(update={"user": login.user})
         self.run.config = settings.model_copy(update={"auth": auth})
         self.run.credentials = login
@@ -140,7 +142,8 @@ class Project:
         return cutover
 
     def _fleet(self, run: Run) -> FakeFleet:
-        return FakeFleet(lambda name: self.cluster.host(name, run.credentials))
+        hosts = {name: self.cluster.host(name, run.credentials) for name in NAMES}
+        return FakeFleet(hosts.__getitem__)
 
     def _read(self, run: Run, names):
         cluster = self.cluster
@@ -174,6 +177,7 @@ SNAPSHOTS = {
     "write access": (etcd(roles={"shop": [WRITES]}), ["for /shop/", "grant shop"]),
     "former prefix": (etcd(roles={"shop": [COMMON]}), ["for /all/", "grant shop"]),
     "root role": (etcd(shop=["root"], roles={"shop": None}), ["root", "grant shop"]),
+    "without its role": (etcd(shop=[]), ["grant shop"]),
     "revoked application": (
         etcd(blog=["blog"], roles={"blog": [COMMON]}),
         ["keep blog revoked"],
@@ -201,18 +205,22 @@ def test_roles_that_were_granted_manually_follow_the_old_cluster(project) -> Non
     project.restore(etcd(shop=["former", "kept", "shop"], roles=roles))
     assert project.cluster == today
     assert project.at_start.users["shop"] == ["kept", "shop"]
+    assert project.restore(today).lines == []
 
 
 def test_application_that_now_needs_root_loses_its_former_role(project) -> None:
     project.add(Application(name="shop", prefix="/registry/", program="kubernetes"))
-    project.restore(etcd())
+    project.restore(etcd(roles={"shop": [prefix("/registry/", "readwrite")]}))
     assert project.cluster == etcd(shop=["root"], roles={"shop": []})
-    assert project.restore(etcd(shop=["root"], roles={"shop": None})).lines == []
+    project.cluster = today = etcd(shop=["root"], roles={"shop": None})
+    assert project.restore(today).lines == []
+    assert len(project.restore(etcd(shop=["root"])).lines) == 1
 
 
-def test_application_gets_the_password_that_it_was_given_since(project) -> None:
+@pytest.mark.parametrize("can_edit", [True, False])
+def test_application_gets_the_password_that_it_was_given_since(project, can_edit):
     project.add(SHOP.model_copy(update={"password": True}), password="new")
-    cutover = project.restore(etcd())
+    cutover = project.restore(etcd(), can_edit)
     assert project.cluster == etcd(passwords={"shop": "new"})
     assert cutover.lines == ["recreate the user and role of shop"]
 
@@ -384,7 +392,8 @@ def test_failed_change_is_a_failure_if_it_affects_access(
     record.write(project.directory)
     state = replace(etcd(roles={"shop": [WRITES]}), rejected=rejected)
     cutover = project.restore(state, can_edit=False)
-    assert len(project.run.left_to_do) == 1
+    (left,) = project.run.left_to_do
+    assert left.message and cutover.failures in ([], [left])
     assert "rejected" in project.warnings or "list the users" in project.warnings
     for expected, failure in zip(failures, cutover.failures, strict=True):
         assert failure is expected or expected in failure.hint

@@ -1,5 +1,6 @@
 """Which users and permissions a restored cluster gets."""
 
+import os
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -16,6 +17,7 @@ from etcdops.tasks.restore import access_cutover
 from etcdops.tasks.restore.access_cutover import AccessCutover
 from etcdops.tasks.restore.permissions import (
     Excess,
+    access_of,
     grants,
     is_still_enabled,
     todays_access,
@@ -75,6 +77,16 @@ def test_only_a_later_auth_disable_overrides_a_snapshot(revision, disabled_at, i
     assert is_still_enabled(Users(True, revision), record) == is_on
 
 
+def test_name_that_is_not_utf_8_is_passed_on_unchanged() -> None:
+    (name,) = access_of(Users(users={b"\xff": set()})).users
+    assert os.fsencode(name) == b"\xff"
+
+
+def test_record_is_readable_by_a_team_and_not_executable(tmp_path: Path) -> None:
+    AuthRecord(enabled=True).write(tmp_path)
+    assert (tmp_path / FILE).stat().st_mode & 0o777 == 0o644
+
+
 def test_damaged_record_keeps_authentication_on(tmp_path: Path) -> None:
     assert not AuthRecord.read(PkiDir(tmp_path)).enabled
     (tmp_path / FILE).write_text("{")
@@ -95,6 +107,11 @@ def test_stale_directory_changes_no_existing_user(run) -> None:
     assert len(AccessCutover(run, restored, was_on=True).lines) == 3
     run.sync.stale = Reason("out of date")
     assert AccessCutover(run, restored, was_on=True).lines == []
+
+
+def test_permission_for_a_binary_key_is_described(run) -> None:
+    restored = access(Permission(READ, b"\xff", b""))
+    assert "revoke" in AccessCutover(run, restored, was_on=True).lines[0]
 
 
 def test_manual_user_with_a_revoked_name_is_kept(run) -> None:
