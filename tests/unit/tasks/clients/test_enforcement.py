@@ -3,17 +3,20 @@
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from socket import inet_aton
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 
-from etcdops import paths
+from etcdops import host_scripts, paths
+from etcdops.config.types import HostPort
 from etcdops.errors import HostError, Refused, UsageError, refusal_kinds
 from etcdops.formats.etcd.runtime import AdoptedUnit, Container, KubeadmPods
 from etcdops.host_results import HostResults
 from etcdops.pki.keystore import Keystore
 from etcdops.pki.read_certificate import inspect
+from etcdops.remote.cluster.auth_state import AuthState
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.steps import Step
 from etcdops.tasks.clients import (
@@ -25,9 +28,9 @@ from etcdops.tasks.clients import (
 )
 from etcdops.tasks.clients.add import add
 from etcdops.tasks.clients.lockout_checks import ClusterUsage
-from etcdops.tasks.clients.users_and_roles import Access
+from etcdops.tasks.clients.users_and_roles import READ, Access, Permission
 from etcdops.tasks.monitoring.prometheus_files import write_monitoring
-from tests.support.builders.cluster_state import config, serving
+from tests.support.builders.cluster_state import address, config, serving, status, view
 from tests.support.builders.keystore import make_ca
 from tests.support.builders.runs import build_run
 
@@ -39,6 +42,8 @@ class Cluster:
 
     Attributes:
         writers: The clients in its WAL, or the error from reading that.
+        usage: Its connected clients, and the keys of known programs.
+        connections: For each query of its host, the addresses and ports in use.
         files_when_enabled: The clients' files when authentication was enabled.
     """
 
@@ -48,12 +53,15 @@ class Cluster:
         self.fact = HEALTHY
         self.users: dict[str, list[str]] = {}
         self.writers: list[str] | HostError = ["root"]
+        self.usage = ClusterUsage()
+        self.connections: list[list[tuple[str, int]]] = []
+        self.states: dict[str, AuthState] = {}
         self.files_when_enabled: list[Path] | None = None
         self.run = build_run(
             config=settings,
             keystore=Keystore(directory / "pki", settings.pki),
             ui=Mock(),
-            fleet=SimpleNamespace(on=lambda name, work: HEALTHY),
+            fleet=SimpleNamespace(on=lambda name, work: HEALTHY, all=self._on_host),
             yes=True,
         )
         make_ca(self.run.keystore, self.run.now())
@@ -62,10 +70,9 @@ class Cluster:
             (users_and_roles, "read", self._access),
             (users_and_roles, "change", self._change),
             (auth, "inspect_healthy_cluster", self._facts),
-            (auth, "enable_steps", lambda *_: [Step(["enable"], self._enable)]),
-            (enforcement.auth_state, "read_states", lambda run: {}),
+            (auth, "enable_steps", self._enable_steps),
+            (enforcement.auth_state, "read_states", lambda run: run and self.states),
             (checks, "read_usage", self._usage),
-            (other_clients, "_on_members", lambda *_: []),
             (other_clients, "summarize_wal", self._wal),
         ):
             monkeypatch.setattr(module, name, fake)
@@ -78,14 +85,35 @@ class Cluster:
     def files(self) -> list[Path]:
         return sorted(self.directory.glob("pki/clients/*/*"))
 
+    def _enable_steps(self, run, access: Access) -> list[Step]:
+        assert run is self.run and access.all_users == self.users.keys()
+        return [Step(["enable"], self._enable)]
+
+    def _on_host(self, work) -> dict:
+        def run(*args) -> SimpleNamespace:
+            assert args == (host_scripts.ACCESS, "")
+            connections = self.connections.pop(0) if self.connections else []
+            rows = [
+                f"socket\t0100007F:{port:04X}\t{inet_aton(remote)[::-1].hex()}:1\t1\n"
+                for remote, port in connections
+            ]
+            return SimpleNamespace(stdout="".join(rows))
+
+        return {"etcd01": work(SimpleNamespace(run=run))}
+
     def _enable(self) -> None:
         self.files_when_enabled = self.files
 
     def _facts(self, run) -> HostResults:
-        return HostResults({"etcd01": self.fact})
+        return HostResults({run.names[0]: self.fact})
 
     def _access(self, run, names) -> tuple[str, Access]:
-        return "etcd01", Access(self.is_on, self.users)
+        roles = {"reader": [Permission(READ, b"/", b"0")]}
+        if names is None:
+            return run.names[0], Access(self.is_on, self.users, roles)
+        users = {name: self.users[name] for name in self.users.keys() & names}
+        others = frozenset(self.users.keys() - names)
+        return run.names[0], Access(self.is_on, users, {}, others)
 
     def _change(self, run, member, commands, password) -> None:
         self.users |= {
@@ -93,10 +121,11 @@ class Cluster:
         }
 
     def _usage(self, run, facts) -> ClusterUsage:
-        return ClusterUsage(applications=application.read_all(run.keystore))
+        assert facts
+        return replace(self.usage, applications=application.read_all(run.keystore))
 
     def _wal(self, run, views, since, prefix) -> tuple[str, Report]:
-        assert (since, prefix) == (None, b"")
+        assert (run, since, prefix) == (self.run, None, b"") and views
         if isinstance(self.writers, HostError):
             raise self.writers
         rows = [
@@ -126,6 +155,7 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
 def test_authentication_is_on_before_any_file_exists(cluster, name, prefix) -> None:
     add(cluster.run, name, prefix)
     assert cluster.files_when_enabled == [] and cluster.files
+    assert "authentication is now on" in str(cluster.run.ui.result.call_args_list)
 
 
 def test_first_snippet_already_has_the_password(cluster: Cluster) -> None:
@@ -183,16 +213,80 @@ def test_files_from_a_destroyed_cluster_are_no_other_client(cluster: Cluster) ->
         ({"runtime": KubeadmPods(manager="kubeadm")}, "kubeadm runs", False),
         ({"runtime": Container(manager="Docker")}, "Docker runs", False),
         ({"runtime": AdoptedUnit()}, "adopted", True),
+        ({"conf": {"ETCD_INITIAL_CLUSTER_TOKEN": "other"}}, "adopted", True),
+        ({"view": view(status=status(version="3.4.37"))}, "3.4", True),
         ({"paths": {paths.GUARD: Mock()}}, "adopted", True),
         ({"running": {"ETCD_LISTEN_CLIENT_URLS": "https://a,http://a"}}, "http", True),
     ],
-    ids=["kubeadm", "container", "adopted", "taken over", "enable-tls unfinished"],
+    ids=[
+        "kubeadm",
+        "container",
+        "adopted",
+        "foreign token",
+        "etcd 3.4",
+        "taken over",
+        "enable-tls unfinished",
+    ],
 )
 def test_setup_with_unknown_clients_is_refused(cluster, change, words, can_enable):
     cluster.fact = replace(HEALTHY, **change)
     reason = cluster.refuses()
     assert words in reason
     assert ("inv auth-enable" in reason) == can_enable
+
+
+@pytest.mark.parametrize(
+    ("remote", "is_client_port", "stays", "is_refused"),
+    [
+        ("127.0.0.1", True, True, True),
+        (address("etcd01"), True, True, True),
+        ("127.0.0.1", False, True, False),
+        ("127.0.0.1", True, False, False),
+        ("127.0.0.9", True, True, False),  # ``usage`` has the other machines
+    ],
+)
+def test_client_that_stays_connected_on_a_members_host_is_refused(
+    cluster: Cluster, remote: str, is_client_port: bool, stays: bool, is_refused: bool
+) -> None:
+    port = HostPort.of(cluster.run.config.client_urls[0]).port if is_client_port else 22
+    cluster.connections = [[(remote, port)], [(remote, port)] * stays]
+    if is_refused:
+        assert f"connected from {remote}" in cluster.refuses()
+    else:
+        add(cluster.run, "shop", "/shop/")
+        assert cluster.is_on
+
+
+def test_every_sign_of_another_client_is_named(cluster: Cluster) -> None:
+    add(cluster.run, "patroni")
+    cluster.users["lab"] = []
+    cluster.usage = ClusterUsage(clients=["127.0.0.8", "127.0.0.9"])
+    signs = "applications patroni; etcd users lab; connected from 127.0.0.8, 127.0.0.9"
+    assert signs in cluster.refuses()
+
+
+@pytest.mark.parametrize(
+    ("name", "users", "is_refused"),
+    [
+        ("coredns", {}, False),
+        ("traefik", {}, True),
+        ("traefik", {"prometheus": ["reader"]}, False),
+        ("traefik", {auth.RESCUE_USER: ["reader"]}, True),
+    ],
+)
+def test_keys_of_a_known_program_need_a_user(cluster, name, users, is_refused) -> None:
+    cluster.usage = ClusterUsage(keys=["/skydns/a"])
+    cluster.users = {**users}
+    if is_refused:
+        assert "coredns has keys" in cluster.refuses(name, "")
+    else:
+        add(cluster.run, name)
+        assert cluster.is_on
+
+
+def test_member_that_would_reject_etcdops_is_refused(cluster: Cluster) -> None:
+    cluster.states = {"etcd01": AuthState(False, False, "root")}
+    assert "client-cert-auth" in cluster.refuses()
 
 
 def test_clients_of_a_trusted_ca_are_refused(cluster: Cluster) -> None:
@@ -206,6 +300,7 @@ def test_clients_of_a_trusted_ca_are_refused(cluster: Cluster) -> None:
     ("writers", "words"),
     [
         (["root", "billing"], "written by billing"),
+        (["etcd02"], "the certificate of etcd02"),
         ([""], "an unknown client"),
         (HostError("it has no awk"), "no awk"),
     ],
@@ -213,6 +308,10 @@ def test_clients_of_a_trusted_ca_are_refused(cluster: Cluster) -> None:
 def test_writer_or_unreadable_wal_is_refused(cluster, writers, words) -> None:
     cluster.writers = writers
     assert words in cluster.refuses()
+
+
+def test_writer_whose_name_is_not_utf_8_counts() -> None:
+    assert other_clients.writer_names(Report("written\tff\t1\n"), ["root"])
 
 
 def test_revoked_writer_and_users_of_an_interrupted_run_do_not_count(cluster) -> None:
