@@ -312,6 +312,7 @@ def test_keys_are_revoked_and_the_old_host_cleaned_in_order(
     plan = replace.Replacement(old_run, old, listed, host, join)
     run_steps(plan.steps(RuleChanges(step("open")(), step("close")())))
     run = join.run
+    run.note_dependents.assert_called_once_with([join.name])
     calls = {
         "record": call.record(run, [host]),
         "issue": call.issue(replaces_keys=False),

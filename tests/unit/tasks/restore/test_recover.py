@@ -12,6 +12,7 @@ from unittest.mock import Mock, call
 import pytest
 
 from etcdops.errors import DiskFull, HostError, OpsError, Refused, Unreachable
+from etcdops.formats.etcd.messages import FORCED_ON_LEARNER
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd_files.wal import Position, Wal
 from etcdops.host_results import HostResults
@@ -557,6 +558,9 @@ def test_quorum_is_lost_only_if_too_few_members_can_start(
     [
         ([fresh("etcd01")], ["no-data"]),
         ([damaged("etcd01")], []),
+        ([cut_short("etcd01", stray_data=("/srv/etcd",))], []),
+        ([replace(damaged("etcd01"), data="")], []),
+        ([replace(damaged("etcd01"), data="", stray_data=("/srv/etcd",))], ["no-data"]),
         ([with_token("etcd01", "a"), with_token("etcd02", "a")], []),
         ([with_token("etcd01", "a"), with_token("etcd02", "b")], ["mixed-tokens"]),
     ],
@@ -651,6 +655,17 @@ def test_member_that_serves_without_ssh_is_not_abandoned(
     assert "swapped" not in output
 
 
+def test_interrupted_swap_is_not_undone_while_a_lost_member_serves(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    refusal = Refused("serves", kind="lost-member-serves")
+    monkeypatch.setattr(recover, "serving_without_ssh", lambda *_: [refusal])
+    hosts = reachable(cut_short("etcd02"), etcd02=BLOCKED)
+    with pytest.raises(Refused) as caught:
+        recover._resolve_interrupted_swap(run, run, hosts)
+    assert caught.value.reasons == (refusal,)
+
+
 def test_interrupted_swap_is_not_undone_under_a_quorum(run: Run) -> None:
     hosts = reachable(serving("etcd01"), cut_short("etcd02"), etcd02=BLOCKED)
     with pytest.raises(Refused) as caught:
@@ -709,6 +724,7 @@ class Survivors:
 
     def read_copies(self, run: Run, names: Sequence[str], work: Path) -> list[Any]:
         """Return copies whose databases are unusable."""
+        assert (run, work) == (self.run, self.backups.work)
         return [
             MemberCopy(
                 run,
@@ -764,11 +780,16 @@ def test_survivor_with_a_truncated_wal_can_win(survivors: Survivors) -> None:
 
 
 def test_only_the_given_survivors_are_stopped(survivors: Survivors) -> None:
+    noted: list[str] = []
+    survivors.run.note_dependents = noted.extend
     assert survivors.newest(["etcd03"], stores_rescues=False) == "etcd03"
+    assert noted == ["etcd03"]
     assert (survivors.halted, survivors.rescued) == (["etcd03"], [])
 
 
-@pytest.mark.parametrize("error", [HostError("damaged"), DiskFull("full")])
+@pytest.mark.parametrize(
+    "error", [HostError("damaged"), DiskFull("full"), HostError(FORCED_ON_LEARNER)]
+)
 def test_older_survivor_that_cannot_be_saved_is_skipped(
     survivors: Survivors, error: OpsError
 ) -> None:
@@ -785,6 +806,7 @@ def test_older_survivor_never_stands_in_for_the_newest(
     with pytest.raises(OpsError) as caught:
         survivors.newest()
     assert [*caught.value.failures] == [error]
+    assert isinstance(error, DiskFull) or caught.value.hint.startswith("etcd02")
     assert survivors.rescued == []
 
 
@@ -841,6 +863,21 @@ def test_replayed_data_is_stored_and_a_new_doubt_is_confirmed_first(
         assert recovery._newest_data() is snapshot
     assert confirm.called == bool(doubts)
     assert survivors.rescued == ["etcd03", *rescued]
+
+
+def test_search_is_for_the_cluster_of_the_saved_data(survivors: Survivors, monkeypatch):
+    monkeypatch.setattr(search.Search, "choose", lambda s: DataChoice(s.candidates[0]))
+    recovery = survivors.recovery(reachable(cut_short("etcd03")))
+    recovery._newest_data()
+    assert recovery.search.cluster_id == manifest().cluster_id
+
+
+def test_announced_data_is_used_if_there_is_no_survivor(survivors: Survivors) -> None:
+    snapshot = Snapshot("stored", Path("stored.db"), info(), manifest())
+    recovery = survivors.recovery(reachable(damaged("etcd03")))
+    chosen = Candidate("a backup", snapshot, Position(), "stored", "etcd01", 1)
+    recovery.announced = DataChoice(chosen)
+    assert recovery._newest_data() is snapshot and not survivors.halted
 
 
 def test_members_of_different_clusters_take_precedence_over_a_quorum(

@@ -18,6 +18,7 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.releases import BUMP
 from etcdops.host_results import HostResults
 from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.remote.cluster.host_changes import ADOPTED_MARK
 from etcdops.remote.hosts.desired import DesiredHost
 from etcdops.remote.hosts.resources import Enabled, User, WalDir
 from etcdops.remote.hosts.tls_stage import TlsStage
@@ -112,6 +113,39 @@ def test_leader_is_stopped_last_and_the_new_cluster_recorded(
     ]
 
 
+def test_members_start_together_and_only_clean_stops_are_returned(swap, monkeypatch):
+    pids = {"etcd01": 701, "etcd02": 702, "etcd03": 0}
+    waited = []
+    noted = []
+
+    def start(run: Run, verbs: Mapping[str, str], awaited, size: int) -> None:
+        waited.append([*awaited])
+
+    monkeypatch.setattr(host_steps, "halt", lambda host, id_: id_ and pids[host.name])
+    monkeypatch.setattr(swap_data, "start_without_rollback", start)
+    monkeypatch.setattr(
+        swap_data, "wait_for_quorum", lambda run, names: waited.append(run and names)
+    )
+    swap.run.note_dependents = noted.extend
+    assert swap.start_new_cluster() == {"etcd01": 701, "etcd02": 702}
+    assert waited == [noted, noted] and noted == [*NAMES]
+
+
+@pytest.mark.parametrize("kept", [(), (7,)])
+@pytest.mark.parametrize("has_served", [False, True])
+def test_rollback_asks_for_a_restart_if_locks_may_have_changed_since(
+    swap: DataSwap, monkeypatch: pytest.MonkeyPatch, kept, has_served: bool
+) -> None:
+    step = (
+        (swap_data, "wait_for_ids") if has_served else (swap_data.host_changes, "push")
+    )
+    monkeypatch.setattr(*step, Mock(side_effect=HostError("down")))
+    swap = replace(swap, leases=Mock(kept=kept, catch_up=lambda: False))
+    with pytest.raises(OpsError):
+        swap.start_new_cluster()
+    assert len(swap.run.left_to_do) == bool(kept and has_served)
+
+
 def test_old_data_is_put_back_if_the_new_cluster_fails(
     swap: DataSwap, calls: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -172,6 +206,7 @@ def test_first_revision_uses_the_hosts_clocks(swap: DataSwap) -> None:
     for name in NAMES:
         swap.run._clock.record_offset(name, 7200.0)
     new = DataSwap.plan(swap.run, swap.old, swap.snapshot)
+    assert ADOPTED_MARK not in new.token  # as the file has no manifest
     ahead = new.revision / 1_000_000 - time.time()
     assert 7190 < ahead < 7201
 
@@ -217,6 +252,22 @@ def test_timeline_is_recorded_between_the_seals_and_the_commits(
     done.clear()
     swap_data.roll_back_data(swap.run, ID)
     assert done == [(name, "undo", ID) for name in NAMES]
+
+
+@pytest.mark.parametrize(("ended", "expected"), [(set(), 7), ({1}, None)])
+def test_manifests_hash_is_ignored_only_if_leases_were_ended(
+    swap: DataSwap, monkeypatch: pytest.MonkeyPatch, ended: set[int], expected
+) -> None:
+    manifest = snapshots.manifest(hash=7, keys=3)
+    snapshot = replace(swap.snapshot, manifest=manifest)
+    compared = []
+    monkeypatch.setattr(
+        swap_data,
+        "check_restored_data",
+        lambda _, used, *__, **___: compared.append(used),
+    )
+    replace(swap, snapshot=snapshot, leases=Mock(ended=ended))._check(swap.run, {})
+    assert [(used.hash, used.keys) for used in compared] == [(expected, 3)]
 
 
 @pytest.mark.parametrize("bump", [0, 5])
@@ -415,6 +466,7 @@ def test_commit_records_the_timeline_of_the_unedited_snapshot(swap, done, edit) 
     leases = Mock(ended={7} if edit == "leases" else set())
     swap = replace(swap, source=source, last_entry=9, leases=leases)
     swap.commit("repository", "recover")
+    assert swap.run.restored_file == swap.snapshot.path
     first_revision = 0 if edit else swap.revision
     assert done.mock_calls == [
         *steps("seal", ID),
@@ -487,8 +539,10 @@ def test_hosts_are_planned_as_new_members_without_a_wal_directory(
     monkeypatch.setattr(swap_data.tls_stage, "after_restore", parts.stage)
     monkeypatch.setattr(swap_data.desired, "resources", parts.resources)
     monkeypatch.setattr(swap_data, "diff", lambda *args: args)
-    source = replace(swap.snapshot, manifest=snapshots.manifest(), last_entry=9)
-    new = DataSwap.plan(run, old, source, data=swap.snapshot)
+    source = replace(
+        swap.snapshot, manifest=snapshots.manifest(token="old"), last_entry=9
+    )
+    new = DataSwap.plan(run, old, source, data=swap.snapshot, leases=parts.leases)
     groups = [swap_data.desired.release] * in_container
     assert parts.mock_calls == [
         call.token(run.config, old.facts, source.manifest.token),
@@ -498,7 +552,16 @@ def test_hosts_are_planned_as_new_members_without_a_wal_directory(
     ]
     changes = {"etcd01": ([User()], fact)}
     assert new == DataSwap(
-        run, old, swap.snapshot, new.id, "new", new.bump, changes, source.manifest, 9
+        run,
+        old,
+        swap.snapshot,
+        new.id,
+        "new",
+        new.bump,
+        changes,
+        source.manifest,
+        9,
+        parts.leases,
     )
 
 

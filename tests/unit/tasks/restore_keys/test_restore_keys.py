@@ -557,6 +557,32 @@ def test_flags_select_the_source_of_the_written_values(
     assert [source in line.args[0] for line in run.ui.line.mock_calls][-1]
 
 
+@pytest.mark.parametrize("overwrite", [False, True])
+def test_default_source_is_in_the_store_of_the_running_cluster(parts, overwrite: bool):
+    parts.find.open_backups.return_value = nullcontext(parts.backups)
+    call(parts.run, "/a", overwrite=overwrite)
+    selection = restore_keys.Selection(b"/a", b"/a", False, False)
+    assert parts.find.open_backups.call_args.args == (
+        parts.run,
+        parts.client.cluster_id(),
+    )
+    assert parts._read_default.call_args.args == (
+        parts.backups,
+        parts.client,
+        selection,
+        overwrite,
+    )
+
+
+def test_leased_key_is_no_error_if_another_is_overwritten(parts: Mock) -> None:
+    old = live_keys([at("/a", "old"), at("/b", "1", lease=7)])
+    parts.read_backup.return_value = "nightly", old, ""
+    parts.client.read.return_value = [at("/a", "new", 9)]
+    call(parts.run, "/", "nightly", overwrite=True)
+    (written,) = parts.KeyRestorer.return_value.plan.call_args.args
+    assert [pair.value for pair in written] == [b"old"]
+
+
 @pytest.mark.parametrize("raw", [False, True])
 def test_backup_is_read_for_this_cluster_and_prefix(parts: Mock, raw: bool) -> None:
     call(parts.run, "/a", "/srv/a.db", **({"raw": True} if raw else {}))
