@@ -145,6 +145,17 @@ def test_stopped_starter_is_listed_except_by_a_restore(scope, is_listed):
     run.assert_called_once_with(CHECK, *["app"] * is_listed)
 
 
+@pytest.mark.parametrize(
+    ("scope", "command"), [("any", "inv start"), ("restore", "systemctl start app")]
+)
+def test_waiting_service_is_left_to_start_except_by_a_restore(scope, command):
+    dependents = observed(etcd01={"app": "running"})
+    dependents.scope = scope
+    fleet, _ = responding("dependent\tapp\twaiting")
+    (reason,) = dependents.find_stopped(fleet, ["etcd01"])
+    assert reason.hint.endswith(f"`{command}`")
+
+
 @pytest.mark.parametrize(("scope", "units"), [("restore", ["app"]), ("none", [])])
 def test_restore_starts_the_noted_services_unless_told_not_to(scope, units):
     dependents = observed(etcd01={"app": "running"})

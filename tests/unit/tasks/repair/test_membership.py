@@ -3,6 +3,8 @@
 import pytest
 
 from etcdops.errors import Reason
+from etcdops.formats.etcd_files.stored_data import StoredData
+from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.host_results import HostResults
 from etcdops.tasks.repair.membership import NOT_IN_CONFIG, Membership
 from tests.support.builders.cluster_state import (
@@ -11,6 +13,7 @@ from tests.support.builders.cluster_state import (
     hanging,
     member,
     silent,
+    status,
     unstarted,
     view,
 )
@@ -93,3 +96,16 @@ def test_member_is_intact_if_it_can_serve_with_its_own_data(third, known, is_int
     )
     intact = cluster.intact(known.get("gone", ()), known.get("unmounted", ()))
     assert intact == [*(NAMES if is_intact else NAMES[:2])]
+
+
+def test_learner_that_reports_no_member_list_is_joining() -> None:
+    learner = view("etcd03", members=None, status=status("etcd03", learner=True))
+    assert state(silent(), silent(), learner).joining == ["etcd03"]
+
+
+def test_stored_learner_is_found_by_its_host_name() -> None:
+    settings = config(members=(*NAMES[:2], {"name": "etcd03", "address": "c.example"}))
+    url = settings.member("etcd03").peer_endpoint.url("https")
+    stored = StoredData(0, members=(RecordedMember("3", "etcd03", (url,), (), True),))
+    views = HostResults(dict.fromkeys(NAMES, silent()))
+    assert Membership(settings, views, stored={"etcd03": stored}).joining == ["etcd03"]
