@@ -9,6 +9,7 @@ import pytest
 from etcdops.tasks.clients import users_and_roles
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.clients.users_and_roles import (
+    WRITE,
     Access,
     Permission,
     required_permissions,
@@ -321,3 +322,18 @@ def test_recreating_the_user_loses_its_other_roles(
 ) -> None:
     access = Access(users={"shop": ["shop", "audit"]}, roles={"shop": [OWN]})
     assert users_and_roles.losses(SHOP, access, SHOP, new_password=is_new) == lost
+
+
+@pytest.mark.parametrize(
+    ("key", "end", "flags", "keys"),
+    [
+        (b"/a", b"", [], ["/a"]),
+        (b"/a", b"/c", [], ["/a", "/c"]),
+        (b"/a", b"\0", ["--from-key=true"], ["/a"]),
+        (b"\0", b"\0", ["--from-key=true"], [""]),
+        (b"/\xff", b"", [], ["/\udcff"]),
+    ],
+)
+def test_any_range_can_be_granted_again(key: bytes, end: bytes, flags, keys) -> None:
+    command = ("role", "grant-permission", *flags, "shop", "write", "--", *keys)
+    assert Permission(WRITE, key, end).grant("shop") == command
