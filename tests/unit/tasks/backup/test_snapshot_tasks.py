@@ -721,6 +721,7 @@ def test_new_cluster_with_old_backups_suggests_a_restore(
     with pytest.raises(Refused, match="has backups of prod") as caught:
         confirm_empty_cluster(run)
     assert "`inv restore latest`" in caught.value.hint
+    assert caught.value.kind == "store-has-data"
 
 
 @pytest.mark.parametrize("has_terminal", [False, True])

@@ -70,8 +70,9 @@ def plain(name: str) -> HostFacts:
 
 
 @pytest.fixture
-def log(monkeypatch: pytest.MonkeyPatch) -> Log:
+def log(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Log:
     """The actions performed on the hosts, in order."""
+    monkeypatch.chdir(tmp_path)  # a mutant may create pki/
     done: Log = []
 
     def push(
