@@ -13,9 +13,10 @@ from etcdops.recovery.snapshots.snapshot_ref import parse_snapshot_ref
 from etcdops.recovery.store.local import LocalStore
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup import backup as backup_task
+from etcdops.tasks.backup import save
 from etcdops.tasks.backup.backup import NotStored, backup
 from tests.support.fakes.fleet import PresetFleet
-from tests.support.recordings.snapshots import content, manifest, put
+from tests.support.recordings.snapshots import config, content, manifest, put
 
 WHOLE = content("3.6.16")
 CONFIG = """
@@ -36,8 +37,9 @@ def run(tmp_path, monkeypatch):
         return manifest(WHOLE, taken=datetime.now(UTC))
 
     monkeypatch.setattr(new_backup, "snapshot_cluster", take)
-    config = put(tmp_path / "config.yaml", CONFIG.encode())
-    return Run(config, json=True, _fleet=PresetFleet({}))
+    monkeypatch.chdir(tmp_path)  # a mutant may write to a relative path
+    path = put(tmp_path / "config.yaml", CONFIG.encode())
+    return Run(path, json=True, _fleet=PresetFleet({}))
 
 
 @pytest.fixture(params=["files", "add"], ids=["listing", "upload"])
@@ -117,3 +119,23 @@ def test_failure_after_the_upload_does_not_stop_a_repair(run, monkeypatch, capsy
     monkeypatch.setattr(backup_task, "send_records", fail)
     backup(run, for_repair=True)
     assert "connection lost; the repair continues" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("remote", "has_failed", "is_used"),
+    [
+        ({}, False, True),
+        ({}, True, False),
+        ({"s3": {"bucket": "backups"}}, True, True),
+        ({"sftp": {"host": "127.0.0.1", "path": "/backups"}}, True, True),
+    ],
+)
+def test_backup_dir_is_the_workspace_unless_it_is_the_failed_store(
+    tmp_path, remote, has_failed, is_used
+):
+    (tmp_path / "store").mkdir()
+    error = OpsError("the store has failed") if has_failed else None
+    attempt = save.StoreAttempt(is_required=False, error=error)
+    settings = config(tmp_path, dir="store", **remote)
+    with save._fallback_workspace(settings, attempt) as work:
+        assert work.is_relative_to(tmp_path / "store") == is_used
