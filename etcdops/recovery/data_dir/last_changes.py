@@ -50,6 +50,7 @@ from etcdops.formats.etcd_state.users import (
 PREFIX_SIZE = 128
 MIN_SIMILAR_SIZE = 512
 EQUAL = 0  # the "==" operator in a transaction's condition
+EARLIER_ALARM = (0, 0)  # raised before the WAL starts, so its member is unknown
 
 
 class HashedValue(NamedTuple):
@@ -218,7 +219,7 @@ class _Tracker:
         self._matches: dict[bytes, int] = {}  # the entry that wrote a key's record
         self._alarms: set[tuple[int, int]] = set()
         if context.has_alarm and RAISE not in summary.alarm_actions:
-            self._alarms.add((0, 0))
+            self._alarms.add(EARLIER_ALARM)
 
     def load(self, records: Iterable[tuple[bytes, bytes]]) -> None:
         summary = self._summary
@@ -258,7 +259,7 @@ class _Tracker:
         elif request.kind == "alarm" and numbers[1] == RAISE:
             self._alarms.add((numbers[2], numbers[3]))
         elif request.kind == "alarm" and numbers[1] == DISARM:
-            self._alarms.discard((numbers[2], numbers[3]))
+            self._alarms -= {(numbers[2], numbers[3]), EARLIER_ALARM}
 
     def skip_missing_entries(self) -> None:
         """Reset each key whose record may have been written by a missing entry."""

@@ -37,6 +37,8 @@ def follow(requests: list[bytes], *, has_alarm: bool = False) -> LastChanges:
     [
         (False, [PUT], CERTAIN),
         (True, [PUT], REJECTED),
+        (True, [PUT, alarm(DISARM)], REJECTED),
+        (True, [alarm(DISARM), PUT], ASSUMED),
         (True, [PUT, alarm(RAISE)], ASSUMED),
         (True, [b"", PUT, alarm(RAISE)], ASSUMED),
         (False, [PUT, alarm(RAISE)], ASSUMED),
