@@ -1,6 +1,6 @@
 """The ``snapshot.keep`` task: protect one backup from deletion, or release it."""
 
-from etcdops.errors import OpsError
+from etcdops.errors import OpsError, Unhealthy
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.stored_backup import name_of_backup, stored_backup
 from etcdops.recovery.snapshots import backups_on_hosts
@@ -65,8 +65,11 @@ def _collect_if_only_on_host(repository: Repository, name: str) -> str:
     for host, backups in on_hosts.items():
         for backup in backups:
             if backup.name == name:
-                if not run.dry_run:
-                    collect(run, [(host, backup)])
+                try:
+                    if not run.dry_run:
+                        collect(run, [(host, backup)])
+                except Unhealthy as dispute:  # it is stored all the same
+                    run.ui.warn(str(dispute))
                 return host
     for error in on_hosts.errors.values():
         run.ui.warn(f"could not list the backups on a host: {error}")

@@ -270,6 +270,13 @@ def test_protecting_a_backup_on_a_host_copies_it_into_the_store(etcd, on_hosts):
     assert stored(etcd)[1:] == [name]
 
 
+def test_disputed_backup_on_a_host_is_protected_too(etcd, on_hosts, monkeypatch):
+    dispute = Unhealthy("it differs")
+    monkeypatch.setattr("etcdops.tasks.backup.collect._dispute", lambda *_: dispute)
+    keep(etcd.run(), on_hosts[1].name)
+    assert Repository(etcd.run()).listing().protected == {on_hosts[1].name}
+
+
 def test_stored_backup_is_protected_without_the_hosts(etcd, monkeypatch):
     name = store(etcd, 5)
     monkeypatch.delattr(backups_on_hosts, "manifests_by_host")
