@@ -218,21 +218,13 @@ def renewing_copy(walk: Walk) -> tuple[str, str]:
     assert walk.hosts.sh(other, reaches) == "yes"
     walk.hosts.sh(name, LOSE_DATA)
     walk.clients.go_on()
-    has_crl = "ETCD_CLIENT_CRL_FILE" in walk.hosts.sh(other, ETCD_ENVIRONMENT)
-    replaced = walk.inv("replace-member", name, "--yes").ok()
-    if has_crl:
-        assert walk.hosts.sh(other, reaches) == "no"
-    else:  # after enable-tls, the first revocation needs a restart
-        walk.say("     the members have no revocation list yet")
-        assert phrase("to restart them now") in replaced.stderr, replaced
+    walk.inv("replace-member", name, "--yes").ok()
+    assert walk.hosts.sh(other, reaches) == "no"
     walk.inv("deploy").ok()  # the others still have the copy's certificates
     assert walk.hosts.sh(other, reaches) == "no"
     return "a copy that renews, replace-member", "done"
 
 
-ETCD_ENVIRONMENT = (
-    "xargs -0 </proc/$(systemctl show --property=MainPID --value etcd)/environ"
-)
 LOSE_DATA = "systemctl kill --signal=KILL etcd; rm -rf /var/lib/etcd/default.etcd; true"
 # Prints whether etcd accepts this certificate and key.
 GET_IN = """
