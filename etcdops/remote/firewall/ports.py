@@ -169,7 +169,7 @@ def for_restore(run: Run, facts: Facts) -> RuleChanges:
         check(run, facts)
     rules = NO_CHANGES
     with _warn_on_failure(run):
-        rules = _pending_rules(run, facts)
+        rules = _pending_rules(run, facts, may_lock_out=False)
 
     def add() -> None:
         with _warn_on_failure(run):
@@ -220,7 +220,7 @@ def plan_rules(
 
 
 def _pending_rules(
-    run: Run, names: Collection[str], *, may_lock_out: bool = False
+    run: Run, names: Collection[str], *, may_lock_out: bool
 ) -> RuleChanges:
     if not run.config.firewall:
         return NO_CHANGES

@@ -10,7 +10,7 @@ from etcdops.remote.firewall import ports, rules_in_use
 from etcdops.remote.firewall.host_ports import HostPorts
 from etcdops.remote.firewall.ufw import HEX_COMMENT, Ufw
 from etcdops.remote.hosts.connected_clients import Socket
-from tests.support.builders.cluster_state import config
+from tests.support.builders.cluster_state import config, serving
 from tests.support.builders.runs import build_run
 from tests.support.fakes.fleet import FakeFleet
 from tests.unit.remote.firewall.samples import firewalld, keeping, rich_rule, zone
@@ -73,11 +73,24 @@ def test_needed_rule_is_kept_unless_the_caller_asks(monkeypatch, may_lock_out):
     hosts = HostResults({"etcd01": HostPorts(firewall=ufw())})
     monkeypatch.setattr(ports, "read_firewalls", lambda *_: hosts)
     run = build_run(config=keeping(config()), fleet=Mock(), ui=Mock())
-    run.fleet.all.side_effect = [{"etcd01": [CLIENT]}, {}]
+    run.fleet.all.side_effect = [{"etcd01": [CLIENT]}, {}, {}]
     rules = ports.plan_rules(run, hosts, may_lock_out=may_lock_out)
     removed = [line.split()[-1] for line in rules.remove.lines]
     assert removed == (["2379", "2380"] if may_lock_out else ["2380"])
     assert bool(rules.in_use) == may_lock_out != run.ui.warn.called
+    for (warning,), _ in run.ui.warn.call_args_list:
+        assert warning.startswith("etcd01: keeping ") and "inv deploy" in warning
+    rules.remove.do()
+    assert run.fleet.all.call_args.args[1] == ["etcd01"]
+
+
+def test_restore_keeps_a_needed_rule(monkeypatch):
+    hosts = HostResults({"etcd01": HostPorts(firewall=ufw())})
+    monkeypatch.setattr(ports, "read_firewalls", lambda *_: hosts)
+    run = build_run(config=keeping(config()), fleet=Mock(), ui=Mock())
+    run.fleet.all.side_effect = [{"etcd01": [CLIENT]}, {}]
+    rules = ports.for_restore(run, {"etcd01": serving("etcd01")})
+    assert [line.split()[-1] for line in rules.remove.lines] == ["2380"]
 
 
 def test_only_the_given_hosts_are_queried_for_their_clients():

@@ -3,7 +3,7 @@
 from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -15,6 +15,7 @@ from etcdops.pki.layout import PkiDir
 from etcdops.remote.cluster.auth_state import AuthState
 from etcdops.remote.runs.client_impact import ClientImpact, NewLogin
 from etcdops.tasks.clients import auth
+from etcdops.tasks.clients.application import Application
 from etcdops.tasks.clients.auth import RESCUE_USER
 from etcdops.tasks.clients.lockout_checks import ClusterUsage
 from etcdops.tasks.clients.users_and_roles import Access
@@ -254,6 +255,55 @@ def test_leftover_rescue_login_is_deleted_if_access_works(
     assert etcd.rescue_file.exists() is (has_file and dry_run)
     assert AuthRecord.read(etcd.run.keystore).enabled is not dry_run
     assert etcd.run.ui.result.called is not dry_run
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+def test_leftover_rescue_file_is_deleted_without_a_plan(etcd: Cluster, dry_run) -> None:
+    AuthRecord(enabled=True).write(etcd.run.keystore.directory)
+    etcd.on, etcd.run.dry_run = True, dry_run
+    etcd.rescue_file.touch()
+    auth.auth_enable(etcd.run)
+    assert etcd.rescue_file.exists() is dry_run
+    assert "nothing to do: authentication is on" in etcd.run.ui.result.call_args.args[0]
+
+
+@pytest.mark.parametrize(
+    ("was_on", "dry_run"), [(True, True), (False, False)], ids=["dry run", "never on"]
+)
+def test_auth_disable_keeps_the_record(etcd: Cluster, was_on, dry_run) -> None:
+    record = AuthRecord(enabled=was_on, disabled_at=4)
+    record.write(etcd.run.keystore.directory)
+    etcd.run.dry_run = dry_run
+    auth.auth_disable(etcd.run)
+    assert AuthRecord.read(etcd.run.keystore) == record
+
+
+@pytest.mark.parametrize("status", ["{}", OpsError("unknown command")])
+def test_unknown_auth_revision_is_recorded_as_0(etcd, monkeypatch, status) -> None:
+    monkeypatch.setattr(auth, "etcdctl", Mock(side_effect=[status]))
+    auth.record_disabled(etcd.run)
+    assert AuthRecord.read(etcd.run.keystore) == AuthRecord()
+
+
+def test_program_whose_user_has_a_role_is_not_locked_out(etcd: Cluster) -> None:
+    etcd.users["apiserver"] = "by hand"
+    etcd.usage = ClusterUsage(keys=["/registry/a"])
+    auth.auth_enable(etcd.run)
+    assert etcd.on
+
+
+@pytest.mark.parametrize(
+    ("options", "is_named"),
+    [({}, True), ({"password": True}, False), ({"program": "coredns"}, False)],
+)
+def test_application_that_may_need_a_password_is_named(etcd, options, is_named):
+    etcd.usage = ClusterUsage(
+        applications=[Application(name="shop", prefix="/shop/", **options)]
+    )
+    etcd.run.dry_run = True
+    with patch.object(auth.lockout_checks, "program_lockouts", return_value=[]):
+        auth.auth_enable(etcd.run)
+    assert ("if shop uses" in str(etcd.run.ui.line.call_args_list)) is is_named
 
 
 def test_rescue_user_is_kept_while_access_is_denied(etcd: Cluster) -> None:

@@ -337,3 +337,8 @@ def test_recreating_the_user_loses_its_other_roles(
 def test_any_range_can_be_granted_again(key: bytes, end: bytes, flags, keys) -> None:
     command = ("role", "grant-permission", *flags, "shop", "write", "--", *keys)
     assert Permission(WRITE, key, end).grant("shop") == command
+
+
+def test_permission_for_one_key_is_covered_by_the_narrowest_range() -> None:
+    key = Permission(WRITE, b"/a", b"")
+    assert Permission(WRITE, b"/a", b"/a\0").allows(WRITE, key)
