@@ -1,6 +1,5 @@
 """Every restore and recovery brings back the right data, or stops and says how."""
 
-import os
 import shlex
 import shutil
 from pathlib import Path
@@ -11,7 +10,12 @@ from etcdops import paths
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept
 from tests.support.cluster.archiver import hinted
-from tests.support.cluster.crashes import crash_with, kill, member_dir
+from tests.support.cluster.crashes import (
+    crash_with,
+    kill,
+    member_dir,
+    truncate_database,
+)
 from tests.support.cluster.restarts import leader
 from tests.support.cluster.wrong_value import RIGHT, WRONG, change_byte
 from tests.support.hosts import NAMES, Hosts, Project, members
@@ -34,10 +38,6 @@ def with_old_value(project: NewProject, **sections) -> Project:
     ours.inv("backup").ok()
     ours.inv("restore", "latest", "--yes").ok()
     return ours
-
-
-def truncate_database(member: Path) -> None:
-    os.truncate(member / "snap/db", 12 << 10)
 
 
 def delete_backups(project: Project) -> None:

@@ -1,14 +1,17 @@
 """The command that restore-undo prints brings back every acknowledged write."""
 
-from functools import partial
-
 import pytest
 
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept
 from tests.support.cluster.advice import expected_route
 from tests.support.cluster.archiver import hinted
-from tests.support.cluster.crashes import crash_with, large_hosts, member_dir
+from tests.support.cluster.crashes import (
+    crash_with,
+    large_hosts,
+    member_dir,
+    truncate_database,
+)
 from tests.support.cluster.held_commands import reached
 from tests.support.cluster.releases import archives
 from tests.support.cluster.repair import Outage
@@ -58,7 +61,7 @@ def test_no_write_is_lost_by_an_undo_or_a_crash_during_an_outage(
         writer.goes_on()
 
         with large_hosts(hosts, "etcd01"):
-            crash_with(hosts, "etcd01", partial(damage, what="database truncated"))
+            crash_with(hosts, "etcd01", truncate_database)
             writer.goes_on()
             outage = Outage(ours)
             outage.cause("healthy", "healthy", "unreachable")

@@ -1,6 +1,7 @@
 """Damage the files of a member on a real host, and let its etcd crash on them."""
 
 import contextlib
+import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -33,6 +34,11 @@ def kill(hosts: Hosts, name: str) -> None:
     """Stop etcd without letting it write its database."""
     hosts.sh(name, "systemctl kill --signal=KILL etcd; systemctl stop etcd")
     hosts.sh(name, "systemctl reset-failed etcd", check=False)
+
+
+def truncate_database(member: Path) -> None:
+    """Keep three pages, too few to start on, wherever the free pages are."""
+    os.truncate(member / "snap/db", 12 << 10)
 
 
 def crash_with(hosts: Hosts, name: str, damage: Callable[[Path], object]) -> None:
