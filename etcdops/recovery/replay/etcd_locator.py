@@ -76,7 +76,9 @@ class EtcdLocator:
         """Return a site for ``version``, or warn and use the closest available one."""
         if version not in self._sites:
             site = self._exact(version)
-            if site and site.host and self._errors:
+            is_fallback = site and site.host and self._errors
+            # A new host would need only the configured release from this machine.
+            if is_fallback and version == self.run.config.cluster.version:
                 error = self._errors[-1]
                 self._warn(
                     f"using {site}, because that release is not available on this"

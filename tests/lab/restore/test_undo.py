@@ -193,6 +193,7 @@ def test_undo_after_an_upgrade_uses_the_release_that_wrote_the_data(
     project: NewProject, hosts: Hosts
 ) -> None:
     """Only the host still has that release."""
+    hosts.bare(releases=False)
     ours = project(version="3.5.30", members=members("etcd01"))
     ours.inv("deploy").ok()
     ours.inv("backup").ok()
@@ -204,4 +205,5 @@ def test_undo_after_an_upgrade_uses_the_release_that_wrote_the_data(
     ours.inv("config", "release.archive", str(hosts.archive(VERSION))).ok()
     done = undo(ours)
     assert OLD not in done.stderr and "etcd 3.5.30" in done.stderr
+    assert phrase("Left to do") not in done.stderr
     assert kept.keys(ours) == everything
