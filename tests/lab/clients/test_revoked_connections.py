@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster.members import address
-from tests.support.hosts import NAMES, Hosts, Project
+from tests.support.hosts import NAMES, Hosts, Project, members
 from tests.support.projects import NewProject
 
 PROCESS = "systemctl show etcd --property=MainPID"
@@ -111,5 +111,19 @@ def test_former_member_loses_its_connections(project: NewProject, hosts: Hosts) 
         assert "inv stop" in done.stderr and "inv start" in done.stderr
         new.inv("stop", "--yes").ok()
         new.inv("start").ok()
+        assert not sees(new, "after")
+    new.inv("deploy").ok()
+
+
+@pytest.mark.slow
+def test_only_member_is_restarted_only_on_request(project: NewProject) -> None:
+    new = project(members=members("etcd01"))
+    new.inv("deploy").ok()
+    new.inv("client.add", "shop", "/shop/").ok()
+    with watching(new, new.directory / "pki/clients/shop", "etcd01"):
+        before = new.hosts.sh("etcd01", PROCESS)
+        new.inv("client.revoke", "shop", "--yes").failed(5, "inv restart")
+        assert new.hosts.sh("etcd01", PROCESS) == before
+        new.inv("restart").ok()
         assert not sees(new, "after")
     new.inv("deploy").ok()
