@@ -61,7 +61,8 @@ back_to_container() { # from wherever the move has come to
     systemctl restart kubelet # or it may go on showing etcd as stopped
 }
 stay_outside() { # from here on there is no way back
-    [ ! -e "$moved/etcd.yaml" ] || mv -- "$moved/etcd.yaml" /etc/etcd/adopted/
-    rm -rf -- "$moved"
+    [ ! -e "$moved" ] || mv -T -- "$moved" "$moved.done" # at once, because a rollback needs all of it
+    [ ! -e "$moved.done/etcd.yaml" ] || mv -- "$moved.done/etcd.yaml" /etc/etcd/adopted/
+    rm -rf -- "$moved.done"
     sync -f /etc
 }

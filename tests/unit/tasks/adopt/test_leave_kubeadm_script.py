@@ -96,13 +96,15 @@ def test_completed_move_keeps_the_manifest_and_is_not_rolled_back(
     assert host.is_active("etcd.service")
 
 
-def test_interrupted_completion_can_be_repeated(
+def test_interrupted_completion_is_not_rolled_back_and_can_be_repeated(
     fake_hosts: FakeHosts, host: FakeHost
 ) -> None:
     move(fake_hosts)
-    fail_once(host, "rm", "*moved-by-etcdops")
+    fail_once(host, "rm", "*moved-by-etcdops*")
     with pytest.raises(HostError):
         call(fake_hosts, "stay_outside")
+    call(fake_hosts, "back_to_container")  # which has no manifest to put back
+    assert host.is_active("etcd.service")
     call(fake_hosts, "stay_outside")
     assert host.files()["/etc/etcd/adopted/etcd.yaml"] == "their pod"
-    assert not host.path("/etc/kubernetes/moved-by-etcdops").exists()
+    assert not [path for path in host.files() if "moved-by-etcdops" in path]
