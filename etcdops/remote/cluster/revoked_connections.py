@@ -125,11 +125,10 @@ def plan(
     if not running:
         return Closing(run, {})
     suspects = _find_suspects(run, running, changing)
-    needed = {*REVOCATION_SETTINGS} if for_members else {CLIENT_CRL_VARIABLE}
     without_crl = [
         name
         for name, fact in running.items()
-        if revokes and not fact.running.keys() >= needed
+        if revokes and not enforces_crl(fact.running, for_members=for_members)
     ]
     expected = [name for name in running if suspects.get(name) or name in without_crl]
     # Only a change of its CRL can give a member new suspects.
@@ -155,6 +154,15 @@ def resume(run: Run) -> bool:
 
 def _local_crl(run: Run) -> bytes | None:
     return run.keystore.read(REVOKED) if run.config.cluster.tls else None
+
+
+def enforces_crl(settings: Collection[str], *, for_members: bool) -> bool:
+    """Return whether etcd with these variables rejects a revoked certificate.
+
+    ``for_members`` means that the peer port would accept it as well.
+    """
+    needed = {*REVOCATION_SETTINGS} if for_members else {CLIENT_CRL_VARIABLE}
+    return needed <= {*settings}
 
 
 def is_suspect(

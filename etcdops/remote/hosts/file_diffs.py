@@ -40,7 +40,8 @@ TEXT_FILES = (
 CONTEXT_LINES = 3
 # Neither matches the padding at the end of a line of Base64, as in a pasted key.
 VARIABLE = re.compile(r"([A-Za-z_]\w*)=([^=].*)")
-UNIT_SETTING = re.compile(rf"({redact.UNIT_KEY.pattern})=([^=].*)")
+# Its key is in mixed case, unlike a variable on the wrong line.
+UNIT_SETTING = re.compile("([A-Z]+[a-z][A-Za-z]*)=([^=].*)")
 UNIT_HASH = re.compile(r'(?<=^ETCDOPS_STARTED_WITH=)"\w+"$', re.MULTILINE)
 UNIT_SECTION = re.compile(r"\[(Unit|Service|Install|Timer|Mount)\]")
 

@@ -15,7 +15,6 @@ from etcdops.formats.etcd import flags
 SECRET_NAME = re.compile("pass|secret|credential|discovery|input|token$", re.IGNORECASE)
 # The login or query of a URL, or a comment or another assignment after the value.
 SECRET_PART = re.compile(r"[@?#]|\s\S*=")
-UNIT_KEY = re.compile("[A-Z]+[a-z][A-Za-z]*")  # unlike a variable on the wrong line
 # These take only systemd's own words, numbers, file names or the names of units.
 OTHER_UNIT_KEYS = re.compile(
     "(Kill|Private|Restrict|SystemCall|Start|Syslog).*|Type|UMask|Slice"

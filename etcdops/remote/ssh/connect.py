@@ -248,10 +248,8 @@ class Connector:
             key=lambda kind: re.sub("^rsa-.*", "ssh-rsa", kind) not in known,
         )
         if known_hosts.has_authority(name):
-            plain = security.key_types
-            security.key_types = [kind + CERTIFICATE_SUFFIX for kind in plain] + [
-                *plain
-            ]
+            certified = [kind + CERTIFICATE_SUFFIX for kind in security.key_types]
+            security.key_types = [*certified, *security.key_types]
         with self._lock:
             if self._closed:
                 raise HostError("the run has ended")
@@ -435,8 +433,7 @@ def _reason(
         case TimeoutError():
             return (
                 f"no answer within {limit:g} s",
-                "check that the host is up and that no firewall blocks the port;"
-                " ssh.connect_timeout sets the limit",
+                "check that the host is up and that no firewall blocks the port",
             )
         case paramiko.ChannelException():
             return (

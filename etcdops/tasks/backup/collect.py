@@ -5,9 +5,7 @@ from pathlib import Path
 
 from etcdops.errors import HostsFailed, OpsError, Unhealthy, raise_local_error
 from etcdops.formats.etcd_files.wal_entries import last_entry_in
-from etcdops.recovery.repository.last_seen import (
-    LastBackup,
-)
+from etcdops.recovery.repository.last_seen import LastBackup
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import send_records
 from etcdops.recovery.snapshots import backups_on_hosts, witness

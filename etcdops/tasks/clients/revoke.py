@@ -19,9 +19,9 @@ from etcdops.remote.cluster import (
     revoked_connections,
     tls_checks,
 )
+from etcdops.remote.cluster.revoked_connections import enforces_crl
 from etcdops.remote.cluster.rolling_restart import require_third_member
 from etcdops.remote.hosts import preflight, revision_times
-from etcdops.remote.hosts.desired import CLIENT_CRL_VARIABLE, REVOCATION_SETTINGS
 from etcdops.remote.hosts.facts import views_of
 from etcdops.remote.hosts.resources import DaemonReload
 from etcdops.remote.runs.client_impact import ClientImpact, Effect, Revoked
@@ -54,9 +54,9 @@ def revoke(run: Run, name: str) -> None:
     # An interrupted run may have updated the CRL without sending it to every host.
     resumes = bool(serials) and serials <= revocation.read(keystore.directory)
     restarts = dict(plan.restart)
-    if serials:
-        without_crl = _hosts_without_crl(plan, for_members=for_members)
-        restarts |= dict.fromkeys(without_crl, "revocation list")
+    for host, facts in plan.facts.items():
+        if serials and not enforces_crl(facts.conf, for_members=for_members):
+            restarts[host] = "revocation list"
     preflight.refuse(_refusals(run, plan, deploys=bool(restarts) and not resumes))
     revoke_member.refuse_stale_crl(run, plan.facts)
     preflight.refuse(tls_checks.hosts_without_forwarding(run))
@@ -147,14 +147,6 @@ def _serials(keystore: Keystore, name: str) -> frozenset[int]:
         )
         application.find(keystore, name, hint)
     return revocation.serials_in(directory)
-
-
-def _hosts_without_crl(plan: DeployPlan, *, for_members: bool) -> list[str]:
-    """Return the hosts where etcd must restart before it enforces the CRL."""
-    needed = {*REVOCATION_SETTINGS} if for_members else {CLIENT_CRL_VARIABLE}
-    return [
-        host for host, facts in plan.facts.items() if not facts.conf.keys() >= needed
-    ]
 
 
 def _is_as_configured(run: Run, plan: DeployPlan) -> bool:

@@ -183,8 +183,9 @@ def read_from(
     else:
         executor = Executor.of_store(backups)
         latest = latest_backup(executor)
-        with executor.attempt():
-            snapshot = executor.fetch(latest)
+        if not latest.disputed:
+            with executor.attempt():
+                snapshot = executor.fetch(latest)
         # Fall back to an older backup plus the WAL.
         if executor.damage.files or latest.disputed:
             same_revision = AtRevision(latest.revision, timeline=latest.cluster_id)
