@@ -103,6 +103,11 @@ def test_after_boot_finds_ports_that_a_reboot_would_close(
     assert len([*closed_ports.after_boot(config(), "etcd01", host)]) == closing
 
 
+def test_after_boot_checks_the_members_own_ports() -> None:
+    host = HostPorts(firewall=firewalld(zone(ports="2479-2480/tcp"), zone()))
+    assert len([*closed_ports.after_boot(config(), "etcd02", host)]) == 2
+
+
 @pytest.mark.linux
 @pytest.mark.parametrize(
     ("bash", "is_closed"),

@@ -183,7 +183,7 @@ def test_removing_a_rule_in_use_is_observed_harm():
 def test_host_checks_its_files_only_for_a_takeover(old_user):
     keys = {"key-file": "/srv/a.key", "peer-key-file": "/srv/b.key"}
     transition = Transition(
-        config().member("etcd01"),
+        config().member("etcd02"),
         EffectiveSettings({CLIENT_URLS: "https://0.0.0.0:2379", **keys}),
         EffectiveSettings({CLIENT_URLS: HTTPS}),
         old_user,
@@ -192,7 +192,8 @@ def test_host_checks_its_files_only_for_a_takeover(old_user):
     fleet = FakeFleet(lambda name: SimpleNamespace(name=name, run=script))
     changes = find(build_run(fleet=fleet), {"etcd01": transition, "etcd02": transition})
     assert [change.harm for change in changes] == 2 * [Harm.OBSERVED]
-    places = [*SHARED_DIRS, *transition.private_dirs, *keys.values()]
+    private = paths.STATE_DIR, "/srv/data2", paths.CURRENT
+    places = [*SHARED_DIRS, *private, *keys.values()]
     assert script.call_args.args[1:] == (old_user, *(places if old_user else []))
 
 

@@ -106,8 +106,8 @@ def test_alerts_with_a_different_runbook_url_are_reported(tmp_path: Path) -> Non
         (firewalld(zone()), ""),
         (Ufw("### tuple ### allow any any 0.0.0.0/0 any 0.0.0.0/0 in_wg0", ["e0"]), ""),
         (
-            firewalld(zone(ports="2379/tcp")),
-            "firewalld appears to open port 2379 to all addresses",
+            firewalld(zone(ports="2479/tcp")),
+            "firewalld appears to open port 2479 to all addresses",
         ),
         (
             Ufw("IPV6=no"),
@@ -119,7 +119,7 @@ def test_ineffective_firewall_clients_are_reported(
     firewall: Firewall | None, why: str
 ) -> None:
     settings = keeping(config(), "10.0.0.0/24", "fd00::/64")
-    unused = unused_settings.unused_in_firewall(settings, "etcd01", firewall)
+    unused = unused_settings.unused_in_firewall(settings, "etcd02", firewall)
     assert "".join(one.why for one in unused) == why
 
 

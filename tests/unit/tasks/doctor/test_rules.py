@@ -619,11 +619,11 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         cluster(
             host(
                 healthy("etcd02"),
-                sources={("etcd01", port): "192.0.2.99" for port in (2379, 2380)},
+                sources={("etcd03", port): "192.0.2.99" for port in (2579, 2580)},
             )
         ),
         [
-            "error etcd02: connects to etcd01 from 192.0.2.99, which is not in its"
+            "error etcd02: connects to etcd03 from 192.0.2.99, which is not in its"
             " certificate, so etcd rejects it; add 192.0.2.99 to 'names' of etcd02 in"
             " config.yaml, then inv deploy"
         ],
