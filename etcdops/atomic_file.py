@@ -77,7 +77,8 @@ def write(files: Sequence[NewFile]) -> None:
         _sync_dirs(files)
     except BaseException:  # includes Ctrl-C: these files may hold private keys
         for path in written:
-            path.unlink(missing_ok=True)
+            with suppress(OSError):  # a read-only mount fails even for a missing file
+                path.unlink()
         raise
     for file in files:
         with file_errors(file.path):

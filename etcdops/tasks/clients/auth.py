@@ -149,16 +149,26 @@ def _enabled_record(run: Run, access: Access) -> AuthRecord:
 
 
 def record_enabled(run: Run, access: Access) -> None:
-    _enabled_record(run, access).write(run.keystore.directory)
+    _write_record(run, _enabled_record(run, access))
 
 
 def record_disabled(run: Run) -> None:
     """Record that authentication is off, and which snapshots predate that."""
     revision = 0
-    with tolerate(OpsError):  # etcd 3.4 has no such command
+    # etcdctl 3.4 has no such command, and prints its usage instead.
+    with tolerate(OpsError, json.JSONDecodeError):
         status = etcdctl(run.fleet[run.names[0]], "auth", "status", "--write-out=json")
         revision = json.loads(status).get("authRevision", 0)
-    AuthRecord(disabled_at=revision).write(run.keystore.directory)
+    _write_record(run, AuthRecord(disabled_at=revision))
+
+
+def _write_record(run: Run, record: AuthRecord) -> None:
+    """Write the record or warn, since pki.dir may be read-only and etcd has changed."""
+    try:
+        record.write(run.keystore.directory)
+    except OpsError as error:
+        state = "on" if record.enabled else "off"
+        run.ui.warn(f"could not record that authentication is {state}: {error.message}")
 
 
 def enable_steps(run: Run, access: Access) -> list[Step]:

@@ -128,8 +128,8 @@ class AccessCutover:
 
     @property
     def _today(self) -> Access:
-        sources = [*filter(None, [self.present]), self.restored]
-        return permissions.todays_access(self._to_update, sources)
+        present = self.present or Access()
+        return permissions.todays_access(self._to_update, present, self.restored)
 
     @property
     def _to_update(self) -> list[Application]:
@@ -221,8 +221,7 @@ class AccessCutover:
         run = self.run
         if self.present and self.present.on:
             # A run that completes this one can no longer query the old cluster.
-            with tolerate(OpsError):
-                auth.record_enabled(run, self.present)
+            auth.record_enabled(run, self.present)
         excess = self._excess(self.restored)
         # Without TLS, the new cluster could be checked only with auth.user's password,
         # which must not be written to a file.
@@ -288,13 +287,12 @@ class AccessCutover:
                 etcdctl(by_certificate.fleet[run.names[0]], *command, stdin=stdin)
         elif access.on and not self.ends_on:
             etcdctl(by_certificate.fleet[run.names[0]], "auth", "disable")
-        with tolerate(OpsError):  # pki.dir may be read-only
-            record = AuthRecord.read(run.keystore)
-            if self.ends_on and not record.enabled:
-                auth.record_enabled(run, access)
-            elif not self.ends_on and record != AuthRecord():
-                # The restore has also rewound the auth revision.
-                auth.record_disabled(by_certificate)
+        record = AuthRecord.read(run.keystore)
+        if self.ends_on and not record.enabled:
+            auth.record_enabled(run, access)
+        elif not self.ends_on and record != AuthRecord():
+            # The restore has also rewound the auth revision.
+            auth.record_disabled(by_certificate)
 
     def _grant(
         self, run: Run, client: Application, commands: Sequence[users_and_roles.Command]

@@ -34,19 +34,23 @@ def is_still_enabled(users: Users, record: AuthRecord) -> bool:
 
 
 def todays_access(
-    applications: Iterable[Application], sources: Sequence[Access]
+    applications: Iterable[Application], present: Access, restored: Access
 ) -> Access:
     """Return the users and roles that the applications have today.
 
-    Permissions that were granted by hand are taken from the first of the ``sources``
-    that agrees with the application's record. A source that does not agree predates a
-    change of that record, so its additional permissions may be the former ones.
+    They come from the running cluster or else the snapshot, whichever agrees with the
+    application's record, and so include those that were granted by hand. A snapshot
+    that does not agree may have the former permissions. But if the running cluster
+    does not agree either, it is the record that is outdated.
     """
     users: dict[str, Sequence[str]] = {}
     roles: dict[str, Sequence[Permission]] = {}
     for client in applications:
         name = client.name
+        sources = present, restored
         current = [item for item in sources if not users_and_roles.plan(client, item)]
+        if present.users.get(name):
+            current.append(present)
         if current:
             users[name] = current[0].users[name]
             roles[name] = current[0].roles.get(name, ())
@@ -116,14 +120,14 @@ class Excess:
 def grants(client: Application, restored: Access, today: Access) -> list[Command]:
     """Return the commands that add what ``client`` is missing in ``restored``."""
     name = client.name
-    commands = users_and_roles.plan(client, restored)
+    plan = users_and_roles.plan(client, restored)
+    commands = [command for command in plan if command[1] == "add"]
     if client.role == name:
-        required = users_and_roles.required_permissions(client)
-        known = [*required, *restored.roles.get(name, ())]
-        missing = [item for item in today.roles.get(name, ()) if item not in known]
-        commands += [permission.grant(name) for permission in missing]
-    held = [client.role, *restored.users.get(name, ())]
-    for role in today.users.get(name, ()):
-        if role not in held:
+        known = restored.roles.get(name, ())
+        commands += [
+            item.grant(name) for item in today.roles[name] if item not in known
+        ]
+    for role in today.users[name]:
+        if role not in restored.users.get(name, ()):
             commands.append(("user", "grant-role", name, role))
     return commands

@@ -1,5 +1,6 @@
 """What auth-enable and auth-disable change, on a fake cluster."""
 
+import errno
 from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
@@ -278,11 +279,23 @@ def test_auth_disable_keeps_the_record(etcd: Cluster, was_on, dry_run) -> None:
     assert AuthRecord.read(etcd.run.keystore) == record
 
 
-@pytest.mark.parametrize("status", ["{}", OpsError("unknown command")])
+@pytest.mark.parametrize("status", ["{}", "NAME:", OpsError("no answer")])
 def test_unknown_auth_revision_is_recorded_as_0(etcd, monkeypatch, status) -> None:
     monkeypatch.setattr(auth, "etcdctl", Mock(side_effect=[status]))
     auth.record_disabled(etcd.run)
     assert AuthRecord.read(etcd.run.keystore) == AuthRecord()
+
+
+def test_read_only_pki_does_not_fail_auth_disable(etcd: Cluster, monkeypatch) -> None:
+    def fail(path: Path, missing_ok: bool = False) -> None:
+        raise OSError(errno.EROFS, "Read-only file system")
+
+    etcd.on = True
+    with monkeypatch.context() as read_only:
+        read_only.setattr(Path, "unlink", fail)
+        auth.auth_disable(etcd.run)
+    assert not etcd.on
+    assert "Read-only file system" in etcd.run.ui.warn.call_args.args[0]
 
 
 def test_program_whose_user_has_a_role_is_not_locked_out(etcd: Cluster) -> None:

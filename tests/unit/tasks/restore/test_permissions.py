@@ -45,6 +45,10 @@ def access(*granted: Permission, roles: tuple[str, ...] = ("shop",)) -> Access:
         (access(READS, COMMON), Access(), [], []),
         (access(READS, COMMON), access(READS), [COMMON], []),
         (access(READS), access(READS, COMMON), [], [COMMON]),
+        (access(COMMON), access(COMMON), [], []),
+        (access(WRITES), access(COMMON), [WRITES], [COMMON]),
+        (access(READS), access(), [], []),
+        (access(WRITES), access(roles=()), [WRITES], [READS]),
     ],
     ids=[
         "unchanged",
@@ -54,10 +58,14 @@ def access(*granted: Permission, roles: tuple[str, ...] = ("shop",)) -> Access:
         "second prefix, onto a new cluster",
         "second prefix revoked since",
         "second prefix granted since",
+        "prefix changed from another project directory",
+        "the same, after the snapshot",
+        "permission revoked by mistake",
+        "role deleted by mistake",
     ],
 )
 def test_application_gets_todays_permissions(restored, present, revoked, granted):
-    today = todays_access([SHOP], [*filter(None, [present]), restored])
+    today = todays_access([SHOP], present or Access(), restored)
     excess = Excess.find(restored, today, (), ())
     assert excess == Excess([], [], [], [("shop", item) for item in revoked])
     assert grants(SHOP, restored, today) == [item.grant("shop") for item in granted]
@@ -65,7 +73,7 @@ def test_application_gets_todays_permissions(restored, present, revoked, granted
 
 def test_former_root_role_is_taken_away() -> None:
     restored = access(roles=("root",))
-    today = todays_access([SHOP], [restored])
+    today = todays_access([SHOP], Access(), restored)
     assert Excess.find(restored, today, (), ()).roles == [("shop", "root")]
 
 
