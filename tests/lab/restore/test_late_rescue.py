@@ -102,6 +102,26 @@ def test_killed_run_stores_the_old_data_before_anything_deletes_it(
 
 
 @pytest.mark.slow
+def test_ctrl_c_reports_that_the_new_cluster_already_serves(
+    ours: Project, hosts: Hosts
+) -> None:
+    everything = kept.keys(ours)
+    for name in NAMES:
+        hosts.hold(name, "flock", when=SENDS_DATABASE)
+    run = ours.start("restore", "latest", "--yes")
+    reached(ours, NAMES)
+    run.signal(signal.SIGINT)
+    let_go(hosts, "flock")
+    done = run.end().failed(130)
+    assert phrase("restored in") in done.stdout
+    restored = kept.cluster_id(ours)
+    ours.inv(*hinted(done.stderr, "restore ")).ok()
+    assert kept.cluster_id(ours) == restored
+    undo(ours)
+    assert kept.keys(ours) == everything
+
+
+@pytest.mark.slow
 def test_data_that_could_not_be_stored_is_not_deleted(
     ours: Project, hosts: Hosts
 ) -> None:

@@ -209,7 +209,6 @@ def test_backup_that_ends_with_compacted_deletions_is_restored(ours: Project) ->
 
 # Steps at which a restore is interrupted
 
-BEFORE_THE_STOP = ("staging", "last snapshot")
 # The crash matrix repeats a killed restore, too, but it lets the host script finish.
 HALF_SWAPPED = ("old data going", "new data coming", "configuration")
 
@@ -349,9 +348,7 @@ def test_host_lost_during_the_swap_is_rolled_back_later(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "moment", ["staging", "last snapshot", "stopping", "new data coming", "check"]
-)
+@pytest.mark.parametrize("moment", ["staging", "stopping", "new data coming", "check"])
 def test_ctrl_c_leaves_the_old_cluster_unchanged(
     ours: Project, hosts: Hosts, moment: str
 ) -> None:
@@ -670,7 +667,7 @@ def test_killed_restore_is_undone_or_completed(
 ) -> None:
     name, then, now = backup(ours)
     killed(ours, name, moment)
-    if moment in BEFORE_THE_STOP:
+    if moment == "staging":
         ours.inv("health").ok()
         assert Moment.of(ours) == now
         ours.inv("restore-undo", "--yes").failed(3)

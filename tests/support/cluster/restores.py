@@ -7,14 +7,13 @@ from collections.abc import Iterator
 
 from tests.support.cluster import kept
 from tests.support.cluster.deployment import settled
-from tests.support.cluster.held_commands import SENDS, let_go, reached
+from tests.support.cluster.held_commands import let_go, reached
 from tests.support.cluster.kept import Moment
 from tests.support.hosts import NAMES, Hosts, Project
 
 LEFTOVERS = "ls -d /var/lib/etcd/restore-* /var/lib/etcd/restoring 2>/dev/null; true"
 MOMENTS: dict[str, tuple[str, str]] = {
     "staging": ("chown", "case $* in *new/default.etcd*) true ;; *) false ;; esac"),
-    "last snapshot": ("dd", SENDS),
     "stopping": ("systemctl", '[ "$1 $2" = "stop etcd.service" ]'),
     "before the swap": ("tar", "case $* in *old/host.tar*) true ;; *) false ;; esac"),
     "old data going": ("mv", "case $* in *old/default.etcd*) true ;; *) false ;; esac"),
@@ -83,15 +82,13 @@ def is_untouched(project: Project, before: Moment) -> None:
 
 @contextlib.contextmanager
 def held_at(ours: Project, moment: str) -> Iterator[list[str]]:
-    """Block a restore at ``moment``, and yield the hosts on which it may block."""
+    """Block a restore at ``moment``, and yield the hosts on which it blocks."""
     hosts = ours.hosts
     program, when = MOMENTS[moment]
-    holders = list(NAMES) if moment == "last snapshot" else ["etcd02"]
     if program == "etcdctl":
         hosts.each("ln -sf /usr/local/bin/etcdctl /usr/bin/etcdctl")
-    for name in holders:
-        hosts.hold(name, program, when=when)
-    yield holders
+    hosts.hold("etcd02", program, when=when)
+    yield ["etcd02"]
     let_go(hosts, program)
     hosts.each("rm -f /usr/bin/etcdctl")
 
