@@ -12,11 +12,14 @@ from pathlib import Path
 import pytest
 
 from etcdops.config.load import load_config
+from etcdops.pki.auth_record import AuthRecord
+from etcdops.pki.layout import PkiDir
 from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.directory import Origin, ProjectDir
 from etcdops.recovery.project_dir.git import FileHistory
 from etcdops.recovery.project_dir.history import History
 from etcdops.recovery.store.factory import open_store
+from etcdops.recovery.store.manifest import Manifest
 from tests.compatibility.desk import Desk, Inv, files_in, open_desk
 from tests.compatibility.stored import each_sample, moments_of
 
@@ -159,3 +162,18 @@ def test_disputed_backup_does_not_displace_a_good_one(desk: Desk) -> None:
     done = desk.run("snapshot.prune", config=desk.directory / "config.yaml")
     assert "no majority of members agreed" in done.stdout + done.stderr
     assert good.exists()
+
+
+@each_sample("restored")
+def test_protected_backup_is_not_pruned(desk: Desk) -> None:
+    (marker,) = desk.directory.glob("backups/*.keep")
+    done = desk.run("snapshot.prune", "--keep=1", config=desk.directory / "config.yaml")
+    assert f"{marker.stem}  kept: it is protected" in done.stdout
+    assert marker.with_suffix(".db").exists()
+
+
+@each_sample("restored")
+def test_records_of_a_restore_are_read(desk: Desk) -> None:
+    assert AuthRecord.read(PkiDir(desk.directory / "pki")) == AuthRecord(enabled=True)
+    (rescue,) = desk.directory.glob("backups/*-rescue.json")
+    assert Manifest.load(rescue.read_bytes(), rescue.name).complete

@@ -24,6 +24,7 @@ from tests.compatibility.stored import (
     ON_HOSTS,
     SAMPLES,
     furnish,
+    keep,
     keep_host,
     keep_project,
 )
@@ -280,6 +281,32 @@ def disputed(project: Project, sample: Path) -> None:
     project.inv("backup").ok()
 
 
+def restored(project: Project, sample: Path) -> None:
+    """Record two restores of a protected backup that predates authentication.
+
+    The second cannot store its rescue backup, so only the hosts have the value eos.
+    """
+    settings = FOLDER / "config.yaml"
+    settings.write_text(config())
+    for task in ("deploy", "put /shop/name helios", "backup", "client.add shop /shop/"):
+        project.inv(*task.split()).ok()
+    (backup,) = FOLDER.glob("backups/*.db")
+    project.inv("snapshot.keep", backup.stem).ok()
+    project.inv("put", "/shop/name", "selene").ok()
+    project.inv("restore", backup.stem, "--yes").ok()
+    project.inv("put", "/shop/name", "eos").ok()
+
+    no_store = "sftp: {host: 127.0.0.1, port: 1, path: /b}"
+    settings.write_text(config().replace("dir: backups", no_store))
+    obstacle = FOLDER / ".etcdops/rescues"
+    obstacle.touch()
+    project.inv("restore", str(backup), "--yes").ok()
+    obstacle.unlink()
+    settings.write_text(config())
+    project.hosts.each("systemctl stop 'etcdops-*' etcd")
+    keep(project.hosts, project, sample)
+
+
 def kept_log(project: Project, sample: Path) -> None:
     """Record a value that exists only in a kept WAL file that etcd has deleted."""
     for name, value in (("max-wals", "1"), ("snapshot-count", "10")):
@@ -401,6 +428,7 @@ KINDS = {
         inherited,
         chosen,
         disputed,
+        restored,
         applications,
         records,
         kept_log,

@@ -180,6 +180,23 @@ def test_missing_writes_are_reported_and_restored(old: Project) -> None:
     assert kept.keys(old) == {"/shop/name": "helios"}
 
 
+@each_sample("restored")
+def test_unsaved_data_is_stored_and_authentication_outlives_the_hosts(
+    desk: Project, sample: Path, hosts: Hosts
+) -> None:
+    put_hosts(sample, desk)
+    hosts.each("systemctl daemon-reload")
+    desk.inv("destroy", "--delete-data", "--yes").ok()
+    values = {
+        desk.inv("get", "/shop/name", f"--snapshot={rescue}").ok().stdout.strip()
+        for rescue in desk.directory.glob("backups/*-rescue.db")
+    }
+    assert {"selene", "eos"} <= values
+    (protected,) = desk.directory.glob("backups/*.keep")
+    desk.inv("restore", protected.stem, "--yes").ok()
+    assert "Authentication Status: true" in desk.etcdctl(HOST, "auth status")
+
+
 @pytest.mark.third_party
 @each_sample("container")
 def test_adopted_container_from_an_earlier_version_still_works(
