@@ -123,3 +123,30 @@ def test_application_may_own_its_directory(project: NewProject) -> None:
     assert [client["name"] for client in listed] == ["pay"]
     keep_files(ours, "pay")
     assert gets_in(ours, "pay")
+
+
+def test_read_only_pki_with_authentication_blocks_no_task(project: NewProject) -> None:
+    """As in a pipeline that mounts its secrets. No task can record authentication."""
+    ours = project(members=members(HOST))
+    run_all(ours, "deploy", "client.add shop /shop/", "auth-enable --yes", "backup")
+    pki = ours.directory / "pki"
+    (pki / "authentication.json").unlink(missing_ok=True)
+    subprocess.run(["mount", "--bind", "--read-only", pki, pki], check=True)
+    try:
+        run_all(ours, "deploy", "restore latest --yes", "auth-enable --yes")
+        assert "true" in ours.etcdctl(HOST, "auth status")
+        run_all(ours, "auth-disable --yes")
+    finally:
+        subprocess.run(["umount", pki], check=True)
+
+
+def test_restore_from_an_outdated_copy_keeps_the_current_prefix(
+    project: NewProject, safe: Path
+) -> None:
+    ours = project(members=members(HOST), backup={"dir": str(safe / "store")})
+    run_all(ours, "deploy", "client.add shop /shop/", "auth-enable --yes")
+    theirs = elsewhere(ours, safe / "theirs", copied=True)
+    run_all(ours, "client.add shop /store/ --yes", "backup")
+    run_all(theirs, "restore latest --yes")
+    role = ours.etcdctl(HOST, "role get shop")
+    assert "/store/" in role and "/shop/" not in role
