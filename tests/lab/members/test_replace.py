@@ -288,7 +288,9 @@ def test_two_lost_members_of_five_are_replaced(
             # Before 3.5.30, etcd accepts no new member while any member is down.
             ours.refuses(3, "etcd05", task=task, kind="other-member-down")
             assert listed(ours, "etcd01") == set(FIVE)
-            ours.inv("remove-member", "etcd05", "--yes").ok()
+            # No member can restart to close the writer's connections yet.
+            incomplete = phrase("the revocation is incomplete")
+            ours.inv("remove-member", "etcd05", "--yes").failed(5, incomplete)
             ours.inv(*task).ok()
             ours.inv("add-member", "etcd05", f"--address={address('etcd05')}").ok()
     assert writer.lost() == {}

@@ -84,7 +84,8 @@ def test_replay_spans_crashes_and_membership_changes(
         new.inv("backup").ok()
         hosts.sh(NAMES[0], "systemctl kill --signal=KILL etcd")
         hosts.eventually(lambda: len(api.moments) >= MANY)
-        new.inv("remove-member", NAMES[2], "--yes").ok()
+        # Two members cannot restart to close the client's connection, if they have it.
+        assert new.inv("remove-member", NAMES[2], "--yes").code in {0, 5}
         hosts.eventually(lambda: len(api.moments) >= 2 * MANY)
         address = new.config["members"][2]["address"]
         new.inv("add-member", NAMES[2], f"--address={address}", "--yes").ok()
