@@ -16,7 +16,7 @@ from etcdops.cli.task import Run, exit_on_failure, task
             " vagrant, selinux, arm64 or audit"
         ),
         "part": (
-            "One part of the slow tests: 2/58, or commit (derived from the commit ID)"
+            "One part of the slow tests: 2/64, or commit (derived from the commit ID)"
         ),
         "journal": "Record results in this file outside the clone, and resume from it",
         "retry": "For CI: accept a few failed tests if each then passes on its own",

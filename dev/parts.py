@@ -17,7 +17,7 @@ from etcdops.paths import ROOT
 # {"tests/lab/status/test_who.py::test_who_writes_most": 12}
 SECONDS_FILE = ROOT / "tests" / "seconds.json"
 # With this many parts, each takes less than ``MAX_PART_SECONDS``.
-PARTS = 58
+PARTS = 64
 MAX_PART_SECONDS = 8 * 60
 # --part=commit uses smaller parts, because CI has to run the other tiers too.
 COMMIT_PARTS = 96
