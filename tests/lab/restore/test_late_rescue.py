@@ -13,6 +13,7 @@ from tests.support.cluster.held_commands import let_go, reached
 from tests.support.cluster.restarts import leader
 from tests.support.hosts import NAMES, Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.process import Process
 from tests.support.projects import NewProject
 
 IN_DOUBT = phrase("cannot rely on this copy alone")
@@ -40,6 +41,15 @@ def set_aside(project: Project) -> str:
     listed = project.inv("snapshot.list", "--set-aside", "--json").ok()
     (name,) = {item["name"] for item in json.loads(listed.stdout)}
     return name
+
+
+def restore_until_rescue(project: Project) -> Process:
+    """Start a restore, and block it when a host sends the rescue backup."""
+    for name in NAMES:
+        project.hosts.hold(name, "flock", when=SENDS_DATABASE)
+    run = project.start("restore", "latest", "--yes")
+    reached(project, NAMES)
+    return run
 
 
 def undo(project: Project) -> None:
@@ -80,10 +90,7 @@ def test_killed_run_stores_the_old_data_before_anything_deletes_it(
     ours: Project, hosts: Hosts, next_task: str
 ) -> None:
     everything = kept.keys(ours)
-    for name in NAMES:
-        hosts.hold(name, "flock", when=SENDS_DATABASE)
-    run = ours.start("restore", "latest", "--yes")
-    reached(ours, NAMES)
+    run = restore_until_rescue(ours)
     run.signal(signal.SIGKILL)
     run.end()
     let_go(hosts, "flock")
@@ -106,10 +113,7 @@ def test_ctrl_c_reports_that_the_new_cluster_already_serves(
     ours: Project, hosts: Hosts
 ) -> None:
     everything = kept.keys(ours)
-    for name in NAMES:
-        hosts.hold(name, "flock", when=SENDS_DATABASE)
-    run = ours.start("restore", "latest", "--yes")
-    reached(ours, NAMES)
+    run = restore_until_rescue(ours)
     run.signal(signal.SIGINT)
     let_go(hosts, "flock")
     done = run.end().failed(130)
@@ -175,10 +179,7 @@ def test_dependent_service_does_not_wait_for_the_rescue_backup(
     unit += "[Service]\nExecStart=/bin/sleep 900"
     hosts.put(NAMES[0], "/etc/systemd/system/test-binds.service", unit, 0o644)
     hosts.sh(NAMES[0], "systemctl start test-binds")
-    for name in NAMES:
-        hosts.hold(name, "flock", when=SENDS_DATABASE)
-    run = ours.start("restore", "latest", "--yes")
-    reached(ours, NAMES)
+    run = restore_until_rescue(ours)
     state = hosts.sh(NAMES[0], "systemctl show test-binds -p ActiveState --value")
     let_go(hosts, "flock")
     run.end().ok()
