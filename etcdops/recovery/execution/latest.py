@@ -143,7 +143,7 @@ def _newer_on_hosts(
         message = "a host has a newer backup than the store"
         if is_restore:
             return f"{message}; to lose fewer writes: `inv restore {name}`"
-        return f"{message}; specify {name} instead of latest"
+        return f"{message}; to use it, specify the backup {name}"
     if on_hosts.errors:
         return f"{', '.join(on_hosts.errors)} could not be checked for a newer backup"
     return ""

@@ -37,6 +37,8 @@ from etcdops.tasks.init.adapt_config import (
 from etcdops.tasks.init.from_store import StoredProject, existing_config, read_source
 from etcdops.tasks.init.new_config import missing_companions, parse_logins
 
+RESTORE_HINT = "restore the writes that reached the store: `inv restore latest`"
+
 
 def fetch_directory(
     run: Run,
@@ -168,10 +170,7 @@ def report(run: Run, source: StoredProject) -> None:
     if source.skipped_numbers:
         raise NeedsAttention(
             f"wrote {what}, but a newer copy may be among those that were skipped",
-            hint=(
-                "if the cluster is lost, along with any writes that are not in the"
-                " store: `inv restore latest`"
-            ),
+            hint=f"if the cluster is lost, {RESTORE_HINT}",
         )
     local_pki = PkiMetadata.of(run.keystore)
     stored_pki = source.history.facts_for(local_pki)
@@ -181,17 +180,13 @@ def report(run: Run, source: StoredProject) -> None:
             f"wrote {what}, but {outdated}",
             hint=(
                 "run the same command in the directory where that change was made; if"
-                " that directory and the cluster are lost, along with any writes that"
-                " are not in the store: `inv restore latest`"
+                f" that directory and the cluster are lost, {RESTORE_HINT}"
             ),
         )
     if source.is_update:
         run.ui.result(f"merged {what}")
         return
-    run.ui.result(
-        f"wrote {what}; if the cluster is lost, along with any writes that are not in"
-        " the store: `inv restore latest`"
-    )
+    run.ui.result(f"wrote {what}; if the cluster is lost, {RESTORE_HINT}")
 
 
 def warn_of_missing_files(run: Run) -> None:

@@ -164,8 +164,8 @@ def changes(
             _show_undo_commands(run, suspect, which or change_log.stored)
         elif any(group.kind == "deleted" and not group.leased for group in largest):
             run.ui.line(
-                "at least as many keys have been written there since, so nothing seems"
-                " to be lost"
+                "where keys were deleted, at least as many have been written since, so"
+                " nothing seems to be lost"
             )
         if any(group.changes_objects for group in largest):
             run.ui.result(
@@ -281,9 +281,10 @@ def describe_span(
     text = f"examined all changes after revision {change_log.after}"
     if not change_log.known:
         return f"{text}; no times are known"
+    if not change_log.after:
+        return "examined the entire history"
     if (
-        change_log.after
-        and since_target
+        since_target
         and since_target.revision_before(change_log.known) == change_log.after
     ):
         return text

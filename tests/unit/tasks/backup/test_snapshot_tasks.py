@@ -367,7 +367,7 @@ def test_latest_warns_of_a_newer_backup_on_a_host(
     latest_in_store(backups(run), Latest())
     verify(run, "latest")
     verify(run, stored.name)
-    warning = f"newer backup than the store; specify {on_host.name} instead"
+    warning = f"than the store; to use it, specify the backup {on_host.name}"
     assert capsys.readouterr().err.count(warning) == (2 if is_newer else 0)
 
 

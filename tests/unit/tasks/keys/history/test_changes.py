@@ -142,6 +142,9 @@ def test_hint_suggests_a_backup_from_before_the_restore() -> None:
     said = describe_span(seen, AtRevision(40), "more")
     assert said.startswith(f"{looked}, since 2026-11-22 14:40:00 ")
     assert said.endswith("; more")
+    # The first recorded time can be later than the first writes.
+    everything = describe_span(replace(seen, after=0), None, "")
+    assert everything == "examined the entire history"
 
 
 def test_invalid_since_is_a_usage_error(tmp_path: Path, capsys: Any) -> None:
