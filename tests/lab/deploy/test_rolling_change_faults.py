@@ -11,6 +11,7 @@ from dataclasses import dataclass
 import pytest
 
 from tests.support.clients.writer import Writer
+from tests.support.cluster.archiver import hinted
 from tests.support.cluster.deployment import settled
 from tests.support.cluster.held_commands import AT_RESTART
 from tests.support.cluster.outages import LED
@@ -247,7 +248,7 @@ def test_partial_downgrade_can_be_canceled(project: NewProject, hosts: Hosts) ->
 def test_upgrade_killed_at_an_intermediate_release_gives_advice(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """config.yaml still has the previous release, so `inv start` would be refused."""
+    """config.yaml still has the previous release, which `inv start` must tolerate."""
     new = project(version=OLD, release=archives(hosts, OLD, PATCH, NEW))
     new.inv("deploy").ok()
     led, program = leader(new), CRASH.format(end=PATCH)
@@ -262,9 +263,9 @@ def test_upgrade_killed_at_an_intermediate_release_gives_advice(
         hosts.eventually(
             lambda: hosts.sh(led, "systemctl show etcd -P ActiveState") == "activating"
         )
-        new.inv("upgrade", f"--to={NEW}").failed(
-            5, led, phrase(f"down, with etcd {PATCH}"), "systemctl start etcd"
-        )
-        hosts.sh(led, f"{MEND.format(program)}; systemctl start etcd")
+        done = new.inv("upgrade", f"--to={NEW}")
+        done.failed(5, led, phrase(f"down, with etcd {PATCH}"))
+        hosts.sh(led, MEND.format(program))
+        new.inv(*hinted(done.stderr, "start ")).ok()
     assert writer.lost() == {}
     goes(new, hosts, "upgrade", NEW)
