@@ -13,7 +13,7 @@ from tests.chaos import leftovers
 from tests.chaos.crash import Task
 from tests.chaos.states import State
 from tests.support.cluster import kept
-from tests.support.cluster.members import address
+from tests.support.cluster.members import address, reread
 from tests.support.cluster.outages import lose_a_disk
 from tests.support.cluster.releases import archives
 from tests.support.hosts import NEW, VERSION, Hosts, Project
@@ -41,7 +41,8 @@ TASKS = {
     "add-member": Task(
         "deployed", ("add-member", "etcd04", f"--address={address('etcd04')}")
     ),
-    "remove-member": Task("deployed", ("remove-member", "etcd03", "--yes")),
+    # Three must remain, or none could restart to close the clients' connections.
+    "remove-member": Task("four", ("remove-member", "etcd03", "--yes")),
     "replace-member": Task(
         "deployed",
         (
@@ -103,6 +104,9 @@ def state(place: Project) -> Callable[[str], State]:
         place.config["cluster"]["tls"] = name != "plain"
         place.write()
         place.inv("deploy").ok()
+        if name == "four":
+            place.inv(*TASKS["add-member"].words).ok()
+            reread(place)
         if name == "applications":
             place.inv("client.add", "shop", "--prefix=/shop/", "--unenforced").ok()
         kept.fill(place, "before")
