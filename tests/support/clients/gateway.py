@@ -19,6 +19,8 @@ class Gateway:
             (directory / "endpoints").read_text().strip().split(",")[endpoint]
         )
         self._tls = ssl.create_default_context(cafile=directory / "ca.pem")
+        # Like etcd, accept a CA from `openssl req -x509`, which has no key usage.
+        self._tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
         self._tls.load_cert_chain(
             directory / "client.pem", directory / "client-key.pem"
         )
