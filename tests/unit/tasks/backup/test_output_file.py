@@ -49,6 +49,15 @@ def test_copy_is_private(tmp_path, raw):
     assert stat.S_IMODE(target.stat().st_mode) == 0o600
 
 
+def test_copy_does_not_pass_through_tmpdir(tmp_path, monkeypatch):
+    """It may be on another file system, from which a rename fails."""
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
+    source = put(tmp_path / "source", SNAPSHOT)
+    target = new_snapshot_path("new.db")
+    write_copy(SimpleNamespace(path=source, info=SimpleNamespace(raw=False)), target)
+    assert target.read_bytes() == SNAPSHOT
+
+
 def test_snapshot_without_its_digest_is_not_moved_into_place(tmp_path):
     with pytest.raises(OpsError):
         verify_and_move(put(tmp_path / "download", DATABASE), tmp_path / "new.db")

@@ -295,7 +295,15 @@ def test_read_only_pki_does_not_fail_auth_disable(etcd: Cluster, monkeypatch) ->
         read_only.setattr(Path, "unlink", fail)
         auth.auth_disable(etcd.run)
     assert not etcd.on
-    assert "Read-only file system" in etcd.run.ui.warn.call_args.args[0]
+    warning = etcd.run.ui.warn.call_args.args[0]
+    assert "authentication is off: " in warning and "Read-only file system" in warning
+
+
+def test_read_only_pki_does_not_fail_auth_enable(etcd: Cluster, monkeypatch) -> None:
+    monkeypatch.setattr(AuthRecord, "write", Mock(side_effect=OpsError("read-only")))
+    auth.auth_enable(etcd.run)
+    assert etcd.on
+    assert "authentication is on: read-only" in etcd.run.ui.warn.call_args.args[0]
 
 
 def test_program_whose_user_has_a_role_is_not_locked_out(etcd: Cluster) -> None:
