@@ -117,6 +117,12 @@ def test_backup_that_differs_does_not_dispute_the_verified_snapshot(sources) -> 
     assert not sources.run.ui.line.called  # it is neither confirmed nor unconfirmed
 
 
+def test_tie_with_one_differing_backup_does_not_refuse_the_snapshot(sources) -> None:
+    sources.hosts = {"etcd02": Data(LATEST, range(6, 11))}
+    sources.backup("etcd01", LATEST, [3])
+    assert not check(sources, accepts_loss=True)
+
+
 def test_newer_rescue_backup_is_offered(sources) -> None:
     name = sources.backup("etcd02", LATEST + 1, purpose="rescue")
     assert check(sources).startswith(f"to keep them: `inv restore {name}`")
