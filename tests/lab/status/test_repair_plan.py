@@ -1,5 +1,6 @@
 """The steps from a single status end in a healthy cluster that has every write."""
 
+import re
 import signal
 from collections.abc import Iterator
 from functools import partial
@@ -54,6 +55,14 @@ def assert_repaired(project: Project, keys=("/backed-up", "/later")) -> None:
     assert project.inv("keys", "/").ok().lines == [*keys]
 
 
+def without_amounts(plan: dict[str, list[str]]) -> dict[str, list[str]]:
+    """Hide the space to free, which drifts as tmpfs reclaims a database's pages."""
+    return {
+        heading: [re.sub(r"\d+ MiB", "N MiB", step) for step in steps]
+        for heading, steps in plan.items()
+    }
+
+
 def test_one_status_is_enough_after_an_outage_and_after_a_total_loss(outage):
     project = outage.project
     deploy(project)
@@ -95,7 +104,8 @@ def test_plan_repairs_every_pair_of_faults(outage, faults):
     outage.cause(*faults)
     plan = outage.plan()
     for task in ("health", "doctor"):
-        assert printed_routes(project.inv(task).stderr) == plan
+        other = printed_routes(project.inv(task).stderr)
+        assert without_amounts(other) == without_amounts(plan)
     lines = screen(project, "status")
     print(len(lines), *lines, sep="\n")
     assert len(lines) <= SCREEN_LINES
