@@ -2,6 +2,7 @@
 
 import json
 import os
+import shlex
 import subprocess
 import sys
 from collections.abc import Sequence
@@ -17,6 +18,9 @@ INV = f"'{HOME}/etcdops/inv' -f '{HOME}/operator.yaml'"
 PYTHON = f"python3.{sys.version_info.minor}"
 PREFIX = "/opt/python"  # where that host gets a copy of our Python
 PACKAGES = f".venv/lib/{PYTHON}/site-packages"
+# If these cannot be loaded, their packages silently fall back to pure Python, and the
+# tests would run different and much slower code than users do.
+EXTENSIONS = "google_crc32c.cext, google._upb._message"
 LIBRARIES = (
     r"""{ ldd "$1"; find "$2" "$3" -name '*.so' -exec ldd {} +; } |"""
     r" sed -n 's/.* => \(\/[^ ]*\) .*/\1/p' | sort -u"
@@ -75,7 +79,9 @@ def install_program(hosts: Hosts, clone: str) -> None:
     send(hosts, prefix, [*python, *(path.relative_to(prefix) for path in own)], PREFIX)
     if libraries - own:
         send(hosts, Path("/"), [*libraries - own], "/")
-    hosts.sh(OPERATOR, f"ldconfig; mkdir -p '{clone}'")
+    # The loader does not search the directory of a separately installed compiler.
+    directories = shlex.join({str(path.parent) for path in libraries - own})
+    hosts.sh(OPERATOR, f"ldconfig {directories}; mkdir -p '{clone}'")
     tracked = output(
         "git", "-C", ROOT, "ls-files", "--cached", "--others", "--exclude-standard"
     )
@@ -89,3 +95,4 @@ def install_program(hosts: Hosts, clone: str) -> None:
         OPERATOR,
         f"cd '{clone}/.venv' && ln -s {PREFIX}/bin/{PYTHON} bin/python && : >pyvenv.cfg",
     )
+    hosts.sh(OPERATOR, f"'{clone}/.venv/bin/python' -B -c 'import {EXTENSIONS}'")
