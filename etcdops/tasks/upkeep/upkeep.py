@@ -88,8 +88,9 @@ class JobResult:
         """The job's row in the table of results."""
         if self.error:
             return self.job, self.result, SEE_BELOW
-        # A failed sync prints its own warning.
-        return self.job, self.result, self.why or "see the warning"
+        if not self.why:  # a failed sync prints its own warning
+            return self.job, self.result, "see the warning"
+        return self.job, self.result, f"was due: {self.why}"
 
     @property
     def reasons(self) -> list[Reason]:

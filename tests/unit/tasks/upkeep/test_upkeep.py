@@ -176,6 +176,17 @@ def test_problems_are_printed_once_at_the_end(written, capsys, is_interrupted) -
     assert {result.row[-1] for result in results} == {"see below"}
 
 
+@pytest.mark.parametrize(
+    ("why", "result", "reason"),
+    [
+        ("there is no backup yet", "done", "was due: there is no backup yet"),
+        ("", "failed", "see the warning"),
+    ],
+)
+def test_row_does_not_show_a_solved_problem_as_current(why, result, reason) -> None:
+    assert upkeep.JobResult("job", why, result, "").row == ("job", result, reason)
+
+
 def test_failed_space_job_is_recorded_as_attempted(written: list[UpkeepRecord]) -> None:
     run = build_run(now=lambda: NOW)
     with upkeep._recorded(run) as results:
