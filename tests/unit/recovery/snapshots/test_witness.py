@@ -17,6 +17,7 @@ from tests.support.recordings import snapshots
 
 LEADER, SOURCE, FOLLOWER = NAMES
 FILE, OTHER, NONE = "as the file", "different", "no hash"
+COMPACTED, EMPTY, FAILS = "as the file, compacted since", "no keys", "query fails"
 OLD = {"version": "3.5.13"}
 
 
@@ -58,6 +59,11 @@ def test_witness_is_another_voter_of_the_same_cluster(changes, expected) -> None
         ({FOLLOWER: OTHER, SOURCE: FILE, LEADER: FILE}, {}, (LEADER, SOURCE), (FOLLOWER,)),
         ({FOLLOWER: NONE, SOURCE: FILE, LEADER: FILE}, {}, (LEADER, SOURCE), ()),
         ({FOLLOWER: NONE, SOURCE: NONE, LEADER: NONE}, {}, (), ()),
+        ({FOLLOWER: FAILS, SOURCE: FILE, LEADER: FILE}, {}, (LEADER, SOURCE), ()),
+        ({FOLLOWER: OTHER, SOURCE: FAILS, LEADER: OTHER}, {}, (LEADER, FOLLOWER), ()),
+        ({FOLLOWER: COMPACTED}, {}, (SOURCE, FOLLOWER), ()),
+        # The file cannot be compared with the hash of a member without keys.
+        ({FOLLOWER: EMPTY, LEADER: EMPTY}, {SOURCE: HostError("no answer")}, (LEADER, FOLLOWER), ()),
         # After a rollback, all members have other writes at that revision.
         ({FOLLOWER: OTHER, SOURCE: OTHER}, {}, (SOURCE, FOLLOWER), ()),
         # The file cannot be compared with the hash of an old release.
@@ -76,11 +82,15 @@ def test_members_are_hashed_until_the_snapshot_is_settled(
     own = hash_of_file(path, revision)
     intact = MemberData(41, 9, own, -1)
     data = {FILE: intact, OTHER: replace(intact, hash=own + 1), NONE: MemberData(41)}
+    data[COMPACTED] = MemberData(41, 9, hash_of_file(path, revision, 36), 36)
+    data[EMPTY] = replace(data[OTHER], keys=0)
     hashed = []
 
     def query(host, at, _):
         assert at == revision
         hashed.append(host.name)
+        if hashes[host.name] == FAILS:
+            raise HostError("connection lost")
         return data[hashes[host.name]]
 
     monkeypatch.setattr(compare_data, "query_member_data", query)
