@@ -3,6 +3,7 @@
 The data is compared with the snapshot file, the manifest, and the live cluster.
 """
 
+import time
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
@@ -18,11 +19,13 @@ from etcdops.host_results import HostResults
 from etcdops.recovery.replay.etcd_locator import EtcdFailed, EtcdLocator, ReplaySite
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.cluster import compare_data
 from etcdops.remote.cluster.compare_data import MemberData
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup import drill
 from tests.support.builders import cluster_state
-from tests.support.fakes.fleet import PresetFleet
+from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import FakeFleet, PresetFleet
 from tests.support.recordings import snapshots
 
 WHOLE = snapshots.content("3.6.16")
@@ -99,6 +102,7 @@ def test_drill_compares_with_manifest_and_cluster(
             of(),
             "the restored data differs from the data that the cluster had when prod-",
         ),
+        (answer(), of(keys=21), "has 20 keys, but the manifest records 21"),
     ],
 )
 def test_drill_fails_if_file_or_manifest_differ(
@@ -168,6 +172,18 @@ def test_a_cluster_that_was_never_compacted_is_compared(tmp_path, monkeypatch) -
     assert found["hash_as_in_manifest"] and found["hash_as_in_cluster"]
 
 
+@pytest.mark.parametrize(("compacted", "then"), [(33, -1), (0, 33)])
+def test_hashes_after_different_compactions_are_not_compared(
+    tmp_path, monkeypatch, compacted, then
+) -> None:
+    views = {"etcd02": cluster_state.view("etcd02")}
+    manifest = of(hash=8, compact_revision=then)
+    live = MemberData(40, 20, 8, then)
+    etcd = answer(compacted=compacted)
+    found = drilled(tmp_path, monkeypatch, etcd, manifest, views, live)
+    assert (found["hash_as_in_manifest"], found["hash_as_in_cluster"]) == (False, False)
+
+
 @pytest.mark.parametrize(
     ("in_manifest", "in_database", "release"),
     [
@@ -175,6 +191,7 @@ def test_a_cluster_that_was_never_compacted_is_compared(tmp_path, monkeypatch) -
         ("3.8.1", "3.8.0", "3.8.1"),
         ("", "3.5.0", "3.6.14"),
         ("", "", "3.6.14"),
+        ("", "3.7.0", "3.7.3"),
         ("", "3.99.0", "3.99.0"),
     ],
 )
@@ -185,6 +202,30 @@ def test_drill_uses_the_release_of_the_backup(
     manifest = of(etcd_version=in_manifest) if in_manifest else None
     snapshot = Snapshot("a", Path(), info, manifest)
     assert drill.release_for(snapshot, "3.6.14") == release
+
+
+@pytest.mark.parametrize(
+    ("configured", "in_database", "release"),
+    [("3.6.14", "3.5.0", "3.6.14"), (None, "3.5.0", "3.5.35"), (None, "", "3.7.3")],
+)
+def test_file_without_a_manifest_is_restored_where_its_release_runs(
+    tmp_path, monkeypatch, configured, in_database, release
+) -> None:
+    """Only ``release`` is available, and only on etcd02."""
+    run = Run(tmp_path / "config.yaml")
+    if configured:
+        run.config = cluster_state.config(configured)
+    sites = {release: ReplaySite(release, "", "", FakeFleet()["etcd02"])}
+    monkeypatch.setattr(EtcdLocator, "find", lambda _, version: sites[version])
+
+    def start(locator: EtcdLocator, base: Snapshot, version: str):
+        locator.find(version)
+        return nullcontext(answer(base.info.revision))
+
+    monkeypatch.setattr(drill, "etcd_replayer", start)
+    info = replace(snapshots.info(), storage_version=in_database, cluster_version="")
+    snapshot = Snapshot("a", Path(), info, None)
+    assert drill.drill(EtcdLocator(run, tmp_path), snapshot, 20)["on"] == "etcd02"
 
 
 def test_older_etcd_is_not_used_for_an_unknown_release(tmp_path, monkeypatch) -> None:
@@ -222,3 +263,72 @@ def test_backup_is_compared_with_a_member_other_than_its_source(
             drilled(tmp_path, monkeypatch, *arguments)
     else:
         assert not drilled(tmp_path, monkeypatch, *arguments)["hash_as_in_cluster"]
+
+
+class Cluster:
+    """Members that report ``hashes`` at the backup's revision.
+
+    Attributes:
+        paused: The members that had to compute a hash.
+        metrics: The time of each event that a host has recorded, by host and event.
+    """
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, **hashes: int) -> None:
+        self.paused: list[str] = []
+        self.metrics: dict[tuple[str, str], int] = {}
+        self._hashes = hashes
+        config = cluster_state.config(members=tuple(hashes), name="prod")
+        self._run = build_run(config=config, fleet=FakeFleet(self._host))
+        monkeypatch.setattr(EtcdLocator, "find", lambda *_: ReplaySite("", "", ""))
+        monkeypatch.setattr(drill, "etcd_replayer", lambda *_: nullcontext(answer()))
+        monkeypatch.setattr(drill, "query_members", self._views)
+        monkeypatch.setattr(compare_data, "query_member_data", self._member_data)
+
+    def drill(self, manifest: Manifest) -> dict[str, Any]:
+        snapshot = Snapshot("a", Path(), snapshots.info(), manifest)
+        return drill.drill(EtcdLocator(self._run, Path()), snapshot, keys=20)
+
+    def _host(self, name: str) -> SimpleNamespace:
+        def record(script: object, event: str, seconds: str) -> None:
+            self.metrics[name, event] = int(seconds)
+
+        return SimpleNamespace(name=name, run=record)
+
+    def _views(self, run: Run) -> HostResults[View]:
+        return HostResults({name: cluster_state.view(name) for name in run.names})
+
+    def _member_data(self, host: Any, revision: int, size: int) -> MemberData:
+        assert (revision, size) == (36, len(WHOLE))
+        self.paused.append(host.name)
+        return MemberData(40, 20, self._hashes[host.name], 33)
+
+
+@pytest.mark.parametrize(
+    ("hashes", "source", "paused"),
+    [
+        ({"etcd02": 7}, {"member": "etcd02"}, "etcd02"),
+        ({"etcd01": 7, "etcd02": 7}, {"member": "etcd02"}, "etcd01"),
+        ({"etcd01": 7, "etcd02": 7, "etcd03": 7}, {"member": "etcd02"}, "etcd03"),
+        ({"etcd01": 7, "etcd02": 7}, {"member": "old", "member_id": "2"}, "etcd01"),
+    ],
+)
+def test_drill_pauses_one_member_and_the_source_only_if_it_is_alone(
+    monkeypatch, hashes, source, paused
+) -> None:
+    cluster = Cluster(monkeypatch, **hashes)
+    assert cluster.drill(of(**source))["hash_as_in_cluster"]
+    assert cluster.paused == [paused]
+
+
+def test_only_a_successful_drill_of_this_cluster_reaches_the_metrics(
+    monkeypatch,
+) -> None:
+    cluster = Cluster(monkeypatch, etcd01=7, etcd02=7, etcd03=8)
+    cluster.drill(of(cluster="other", cluster_id="c2"))
+    with pytest.raises(OpsError, match="the data on etcd03 differs"):
+        cluster.drill(of(member="etcd02"))
+    assert cluster.metrics == {}
+
+    started = int(time.time())
+    cluster.drill(of(member="etcd03"))
+    assert started <= cluster.metrics["etcd02", "drill"] <= time.time()

@@ -1,0 +1,86 @@
+"""What snapshot.verify tests, reports and writes, with and without a test restore."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from etcdops.errors import OpsError, Refused
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.backup.verify_backup import verify
+from tests.unit.tasks.backup.replayable_store import (
+    ReplayableStore,
+    replace_etcd_with_model,
+)
+
+with_and_without_drill = pytest.mark.parametrize("with_drill", [False, True])
+
+
+@pytest.fixture
+def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ReplayableStore:
+    replace_etcd_with_model(monkeypatch)
+    return ReplayableStore(tmp_path)
+
+
+@pytest.mark.parametrize("settings", [{}, {"continuous": {"keep": "24h"}}])
+def test_drill_replays_an_archive_whether_or_not_it_is_configured(
+    store, capsys, settings
+) -> None:
+    store.settings = settings
+    backup = store.back_up(3)
+    verify(store.run, "latest", with_drill=True)
+    found = json.loads(capsys.readouterr().out)["drill"]
+    assert found.get("log", "omitted") == (None if settings else "omitted")
+
+    store.archive(4, 5)
+    verify(store.run, "latest", with_drill=True)
+    found = json.loads(capsys.readouterr().out)["drill"]
+    assert (found["revision"], found["keys"]) == (3, 2)
+    assert found["log"] == {"from": backup.name, "same_keys_as": None, "revision": 5}
+
+
+def test_broken_archive_fails_only_the_drill(store, capsys) -> None:
+    store.back_up(3)
+    store.archive(4, 5).write_bytes(b"damaged")
+    verify(store.run, "latest")
+    assert json.loads(capsys.readouterr().out)["drill"] is None
+    with pytest.raises(Refused, match="damaged"):
+        verify(store.run, "latest", with_drill=True)
+
+
+def test_drill_of_a_file_needs_no_config(store, tmp_path, capsys) -> None:
+    path = store.path_of(store.back_up(3))
+    verify(Run(tmp_path / "config.yaml", json=True), str(path), with_drill=True)
+    found = json.loads(capsys.readouterr().out)["drill"]
+    assert (found["revision"], found["keys"]) == (3, 2)
+    assert found["hash_as_in_cluster"] is False
+
+
+@with_and_without_drill
+def test_cluster_id_selects_the_latest_backup(store, capsys, with_drill) -> None:
+    backup = store.back_up(3, cluster_id="a", address="198.51.100.1")
+    store.back_up(5, cluster_id="b", address="198.51.100.2")
+    verify(store.run, "latest", "a", with_drill=with_drill)
+    assert json.loads(capsys.readouterr().out)["name"] == backup.name
+    with pytest.raises(OpsError, match="cannot determine which timeline you mean"):
+        verify(store.run, "latest", with_drill=with_drill)
+
+
+@with_and_without_drill
+def test_copy_is_written_only_to_a_new_file(store, tmp_path, with_drill) -> None:
+    older = store.back_up(3)
+    store.back_up(5)
+    target = tmp_path / "copy.db"
+    verify(store.run, older.name, with_drill=with_drill, to=str(target))
+    with pytest.raises(OpsError, match="exists"):
+        verify(store.run, "latest", with_drill=with_drill, to=str(target))
+    assert target.read_bytes() == store.path_of(older).read_bytes()
+
+
+@with_and_without_drill
+def test_rejected_backup_is_not_copied(store, tmp_path, with_drill) -> None:
+    store.back_up(3, keys=3)
+    target = tmp_path / "copy.db"
+    with pytest.raises(OpsError, match="has 2 keys, but the cluster had 3"):
+        verify(store.run, "latest", with_drill=with_drill, to=str(target))
+    assert not target.exists()
