@@ -105,9 +105,9 @@ def unworkable_settings(wanted: Mapping[str, DesiredHost]) -> Iterator[Refused]:
     targets = [target for target in wanted.values() if target.pki]
     planned = [identity for target in targets for identity in _planned(target)]
     installed = []
-    with tolerate(PemError):  # a damaged certificate is about to be replaced
-        for target in targets:
-            for path, pem in target.facts.certificates.items():
+    for target in targets:
+        for path, pem in target.facts.certificates.items():
+            with tolerate(PemError):  # a damaged certificate is about to be replaced
                 installed.append(_identity(path, pem.encode()))
     settings = [_old_and_new(target) for target in targets]
     existing = {flag for old, _ in settings for flag, _ in conflicts(old, installed)}

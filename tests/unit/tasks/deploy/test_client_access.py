@@ -163,6 +163,19 @@ def test_conflict_that_the_cluster_has_does_not_block_a_new_member() -> None:
     assert not hints({"etcd01": old, "etcd02": new})
 
 
+@pytest.mark.parametrize("damaged", NAMES)
+def test_damaged_certificate_does_not_hide_an_existing_conflict(damaged: str) -> None:
+    ca = CA.create("company", "ecdsa-p256", timedelta(days=9), NOW)
+    pair = ca.issue(LeafRequest("server", "a"), "ecdsa-p256", timedelta(days=1), NOW)
+    settings = {"client-cert-allowed-hostname": "app.example"}
+    wanted = change(settings, settings)
+    for name, host in wanted.items():
+        pem = "damaged" if name == damaged else pair.certificate_pem.decode()
+        facts = replace(host.facts, certificates={paths.SERVER: pem})
+        wanted[name] = replace(host, facts=facts)
+    assert not hints(wanted)
+
+
 def asks(
     wanted: dict[str, DesiredHost],
     response: Any = "",
