@@ -5,7 +5,6 @@ manifest and, if possible, with the running cluster.
 """
 
 from dataclasses import replace
-from datetime import UTC, datetime
 from typing import Any
 
 from etcdops.errors import Unhealthy
@@ -19,7 +18,6 @@ from etcdops.formats.etcd.releases import (
 from etcdops.host_results import HostResults
 from etcdops.recovery.replay.etcd_locator import EtcdLocator
 from etcdops.recovery.replay.etcd_replayer import etcd_replayer
-from etcdops.recovery.snapshots.record_metrics import record
 from etcdops.recovery.snapshots.snapshot import Snapshot, etcd_version
 from etcdops.recovery.store.archive.segments import RELEASE
 from etcdops.recovery.store.manifest import Manifest, check_restored_data
@@ -56,8 +54,6 @@ def drill(locator: EtcdLocator, snapshot: Snapshot, keys: int) -> dict[str, Any]
         result["hash_as_in_cluster"] = False
     if manifest and run.has_config:
         result["hash_as_in_cluster"] = _check_cluster(run, restored, manifest)
-        if manifest.cluster == run.config.cluster.name:
-            record(run, "drill", datetime.now(UTC))
     if reason := unsupported_release_reason(release):
         run.ui.warn(reason.text)
     return result

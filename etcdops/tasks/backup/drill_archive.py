@@ -42,7 +42,11 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
     bases = bases_for_current_key(executor.catalog, timeline.id)
     eligible_bases = [base for base in bases if base.taken <= manifest.taken]
     ranges = [wal for wal in ranges_of(segments, eligible_bases) if wal.bases]
+    is_newest = eligible_bases == bases
     if not ranges:
+        if segments and bases and is_newest:
+            # Nothing can be replayed, but the planner refuses if later writes are lost.
+            executor.plan(Latest(timeline.id))
         return None
     *earlier, later = ranges[-1].bases[-2:]
     result = {"from": later.name, "same_keys_as": None, "revision": later.revision}
@@ -77,7 +81,7 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
         with executor.attempt():
             compare(executor.plan(target))
         _refuse_skipped_files(executor)
-    if eligible_bases == bases:
+    if is_newest:
         with executor.attempt():
             replay_to_end(executor.plan(Latest(timeline.id)))
         _refuse_skipped_files(executor)

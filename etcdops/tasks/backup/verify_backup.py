@@ -12,6 +12,7 @@ from etcdops.recovery.execution.latest import find_snapshot
 from etcdops.recovery.execution.open_snapshot import open_snapshot
 from etcdops.recovery.replay.etcd_locator import EtcdLocator
 from etcdops.recovery.repository import find
+from etcdops.recovery.snapshots.record_metrics import record
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_file import Tolerance, temporary_dir
 from etcdops.recovery.snapshots.snapshot_ref import parse_snapshot_ref
@@ -56,6 +57,7 @@ def verify(
             replayed = drill_archive(backups, snapshot)
             if replayed or run.config.backup.continuous:
                 drill_result["log"] = replayed
+            _record_passed_drill(run, snapshot)
             if target:
                 write_copy(snapshot, target)
     else:
@@ -85,6 +87,11 @@ def verify(
     run.emit(document, lambda: run.ui.result(_summary(snapshot, keys, drill_result)))
     if target:
         run.ui.line(f"written to {target}, which is not encrypted")
+
+
+def _record_passed_drill(run: Run, snapshot: Snapshot) -> None:
+    if snapshot.manifest and snapshot.manifest.cluster == run.config.cluster.name:
+        record(run, "drill", datetime.now(UTC))
 
 
 def _summary(snapshot: Snapshot, keys: int, drill_result: dict[str, Any] | None) -> str:

@@ -109,6 +109,28 @@ def test_replay_uses_the_exact_etcd_release_locally_or_on_a_host(
     assert not any(hosts.each(LEFTOVERS).values())
 
 
+def test_drill_fails_until_a_backup_closes_a_gap_at_the_start_of_the_archive(
+    archived: Project, hosts: Hosts
+) -> None:
+    """A failed test restore must not silence the alert for an overdue one."""
+    drill = "snapshot.verify", "latest", "--drill"
+    metric = "cat /var/lib/etcdops/drill 2>/dev/null || :"
+    hosts.each("touch /usr/local/lib/etcdops/metrics")
+    archived.etcdctl(NAMES[1], "put /balance 90")
+    archive(archived)
+    lost = [*archived.directory.glob("backups/log/*.gz")]
+    archived.etcdctl(NAMES[1], "put /balance 80")
+    archive(archived)
+    for segment in lost:
+        segment.unlink()
+    archived.inv(*drill).failed(3, phrase("the store reaches only revision"))
+    assert not any(hosts.each(metric).values())
+
+    archived.inv("backup").ok()
+    archived.inv(*drill).ok()
+    assert all(hosts.each(metric).values())
+
+
 def test_hash_mismatch_is_refused_and_both_suggested_commands_work(
     archived: Project, hosts: Hosts
 ) -> None:

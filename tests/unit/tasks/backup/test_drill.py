@@ -3,7 +3,6 @@
 The data is compared with the snapshot file, the manifest, and the live cluster.
 """
 
-import time
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
@@ -270,12 +269,10 @@ class Cluster:
 
     Attributes:
         paused: The members that had to compute a hash.
-        metrics: The time of each event that a host has recorded, by host and event.
     """
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, **hashes: int) -> None:
         self.paused: list[str] = []
-        self.metrics: dict[tuple[str, str], int] = {}
         self._hashes = hashes
         config = cluster_state.config(members=tuple(hashes), name="prod")
         self._run = build_run(config=config, fleet=FakeFleet(self._host))
@@ -289,10 +286,7 @@ class Cluster:
         return drill.drill(EtcdLocator(self._run, Path()), snapshot, keys=20)
 
     def _host(self, name: str) -> SimpleNamespace:
-        def record(script: object, event: str, seconds: str) -> None:
-            self.metrics[name, event] = int(seconds)
-
-        return SimpleNamespace(name=name, run=record)
+        return SimpleNamespace(name=name)
 
     def _views(self, run: Run) -> HostResults[View]:
         return HostResults({name: cluster_state.view(name) for name in run.names})
@@ -318,17 +312,3 @@ def test_drill_pauses_one_member_and_the_source_only_if_it_is_alone(
     cluster = Cluster(monkeypatch, **hashes)
     assert cluster.drill(of(**source))["hash_as_in_cluster"]
     assert cluster.paused == [paused]
-
-
-def test_only_a_successful_drill_of_this_cluster_reaches_the_metrics(
-    monkeypatch,
-) -> None:
-    cluster = Cluster(monkeypatch, etcd01=7, etcd02=7, etcd03=8)
-    cluster.drill(of(cluster="other", cluster_id="c2"))
-    with pytest.raises(OpsError, match="the data on etcd03 differs"):
-        cluster.drill(of(member="etcd02"))
-    assert cluster.metrics == {}
-
-    started = int(time.time())
-    cluster.drill(of(member="etcd03"))
-    assert started <= cluster.metrics["etcd02", "drill"] <= time.time()

@@ -53,6 +53,9 @@ def corrupt(path: Path) -> None:
         ([2, 5], [(3, 3), (6, 9)], 2, (2, None, 2)),
         ([3], [], 3, None),
         ([3, 5], [(6, 9)], 3, None),
+        # The newest backup has closed the gap.
+        ([3, 9], [(6, 7)], 9, None),
+        ([3, 9], [(6, 7)], 3, None),
     ],
 )
 def test_archive_is_replayed_from_the_previous_backup(
@@ -116,12 +119,27 @@ def test_backup_that_differs_from_the_replay_fails(
         drilled(store, store.back_up(5, **backup))
 
 
-def test_gap_after_the_newest_backup_fails(store) -> None:
+@pytest.mark.parametrize(
+    ("segments", "reached"),
+    [([(4, 5), (8, 9)], 5), ([(6, 9)], 3), ([(2, 3), (6, 9)], 3)],
+)
+def test_gap_after_the_newest_backup_fails(store, segments, reached) -> None:
     backup = store.back_up(3)
-    store.archive(4, 5)
-    store.archive(8, 9)
-    with pytest.raises(Refused, match="the store reaches only revision 5 "):
+    for first, last in segments:
+        store.archive(first, last)
+    with pytest.raises(Refused, match=f"the store reaches only revision {reached} "):
         drilled(store, backup)
+
+
+def test_file_that_is_not_in_the_store_needs_no_stored_backup(store) -> None:
+    backup = store.back_up(3)
+    store.archive(6, 9)
+    with open_backups(store.run) as backups:
+        snapshot = backups.find(Backup(backup.name))
+        for path in store.path_of(backup).parent.glob(f"{backup.name}.*"):
+            path.unlink()
+        with open_backups(store.run) as without:
+            assert drill_archive(without, snapshot) is None
 
 
 def test_damaged_segments_fail_even_if_no_replay_needs_them(store) -> None:

@@ -1,12 +1,15 @@
 """What snapshot.verify tests, reports and writes, with and without a test restore."""
 
 import json
+import time
+from datetime import datetime
 from pathlib import Path
 
 import pytest
 
 from etcdops.errors import OpsError, Refused
 from etcdops.remote.runs.run import Run
+from etcdops.tasks.backup import verify_backup
 from etcdops.tasks.backup.verify_backup import verify
 from tests.unit.tasks.backup.replayable_store import (
     ReplayableStore,
@@ -46,6 +49,40 @@ def test_broken_archive_fails_only_the_drill(store, capsys) -> None:
     assert json.loads(capsys.readouterr().out)["drill"] is None
     with pytest.raises(Refused, match="damaged"):
         verify(store.run, "latest", with_drill=True)
+
+
+@pytest.fixture
+def metrics(monkeypatch: pytest.MonkeyPatch) -> dict[str, float]:
+    """The time of each event that was recorded for the hosts' metrics."""
+    recorded = {}
+
+    def record(run: Run, event: str, at: datetime) -> None:
+        assert run.has_config
+        recorded[event] = at.timestamp()
+
+    monkeypatch.setattr(verify_backup, "record", record)
+    return recorded
+
+
+def test_only_a_drill_that_passes_entirely_reaches_the_metrics(store, metrics) -> None:
+    store.back_up(3)
+    store.archive(4, 5)
+    store.archive(8, 9)
+    verify(store.run, "latest")
+    with pytest.raises(Refused, match="reaches only revision 5"):
+        verify(store.run, "latest", with_drill=True)
+    assert metrics == {}
+
+    store.archive(6, 7)
+    started = int(time.time())
+    verify(store.run, "latest", with_drill=True)
+    assert started <= metrics["drill"] <= time.time()
+
+
+def test_drill_of_another_cluster_does_not_reach_the_metrics(store, metrics) -> None:
+    path = store.path_of(store.back_up(3, cluster="other"))
+    verify(store.run, str(path), with_drill=True)
+    assert metrics == {}
 
 
 def test_drill_of_a_file_needs_no_config(store, tmp_path, capsys) -> None:
