@@ -53,6 +53,7 @@ def corrupt(path: Path) -> None:
         ([2, 5], [(3, 3), (6, 9)], 2, (2, None, 2)),
         ([3], [], 3, None),
         ([3, 5], [(6, 9)], 3, None),
+        ([3, 5], [(8, 9)], 3, None),
         # The newest backup has closed the gap.
         ([3, 9], [(6, 7)], 9, None),
         ([3, 9], [(6, 7)], 3, None),
@@ -91,6 +92,13 @@ def test_only_the_timeline_of_the_backup_is_tested(store, address) -> None:
     backup = store.back_up(3, address=address)
     store.archive(4, 5)
     assert drilled(store, backup)["revision"] == 5
+
+
+def test_gap_in_another_timeline_does_not_matter(store) -> None:
+    store.back_up(7, cluster_id="c2")
+    store.archive(10, 11, cluster_id="c2")
+    store.archive(2, 3)
+    assert drilled(store, store.back_up(6)) is None
 
 
 def test_idle_cluster_is_replayed_between_its_last_two_backups(store) -> None:
