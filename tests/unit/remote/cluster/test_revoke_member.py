@@ -126,6 +126,13 @@ def test_inherited_certificates_outlive_all_members(
     assert [warning.split()[0] for warning in run.ui.said] == [*NAMES]
 
 
+def test_plan_states_that_inherited_certificates_are_not_revoked(run: Any) -> None:
+    (usual,) = revoke_member.revocation_step(run, ["etcd03"]).lines
+    adopt(run, (1, 2, 3))
+    (line,) = revoke_member.revocation_step(run, ["etcd03"]).lines
+    assert line == f"{usual}  (revokes only those that etcdops issued)"
+
+
 @pytest.mark.parametrize("is_still_trusted", [False, True])
 def test_inherited_certificate_is_reported_only_while_its_ca_is_trusted(
     run: Any, is_still_trusted: bool

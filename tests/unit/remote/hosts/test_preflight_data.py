@@ -7,6 +7,7 @@ import pytest
 
 from etcdops.errors import Refused
 from etcdops.formats.etcd.cluster_health import MIN_BUMPED_REVISION
+from etcdops.formats.etcd.runtime import AdoptedUnit
 from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.preflight import data
@@ -159,6 +160,35 @@ DIFFERENT = "data-of-different-clusters"
 )
 def test_data_of_a_different_cluster_is_refused(facts, expected: Expected) -> None:
     check(data.data_of_other_cluster(CONFIG, facts), expected)
+
+
+# The facts, the members to start, and whether that is refused.
+STARTS = {
+    "same cluster": (three(serving, down()), ["etcd02"], False),
+    "older data": (three(serving, down(conf=OLDER)), ["etcd02"], True),
+    "newer data": (three(serving, down(conf=NEWER)), ["etcd02"], True),
+    "no data": (three(serving, fresh(conf=OLDER)), ["etcd02"], False),
+    "adopted member": (three(serving, down(runtime=AdoptedUnit())), ["etcd02"], False),
+    "older member stays down": (
+        three(serving, down(), down("etcd03", conf=OLDER)),
+        ["etcd02"],
+        False,
+    ),
+    "two clusters already serve": (
+        three(serving, down(), responding("etcd03", OLDER)),
+        ["etcd02"],
+        False,
+    ),
+    "stopped cluster": (three(down), NAMES, False),
+    "two stopped clusters": (three(down, down(conf=OLDER)), NAMES, True),
+    "one of two stopped clusters": (three(down, down(conf=OLDER)), NAMES[::2], False),
+}
+
+
+@pytest.mark.parametrize(("facts", "names", "is_refused"), STARTS.values(), ids=STARTS)
+def test_start_of_a_second_cluster_is_refused(facts, names, is_refused: bool) -> None:
+    expected = [("", DIFFERENT, data.CHOOSE_CLUSTER_HINT)] if is_refused else []
+    check(data.starts_second_cluster(facts, names), expected)
 
 
 @cases(

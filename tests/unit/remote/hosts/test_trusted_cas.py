@@ -283,3 +283,17 @@ def test_separate_peer_ca_is_refused_by_a_cluster_with_one_ca(on_host, hints) ->
     local = replace(copy_of("a"), peer_ca=bundle("b"), peer_issuer=bundle("b"))
     reasons = trusted_cas.pki_mismatch(member(copy_of(on_host)), local)
     assert [reason.hint for reason in reasons] == hints
+
+
+@pytest.mark.parametrize(
+    "traces",
+    [{"other_data": ("/srv/kv",)}, {"other_units": ("kv.service",)}],
+    ids=["data", "unit"],
+)
+def test_hint_explains_how_to_keep_the_cas_of_another_installation(traces) -> None:
+    facts = replace(member(copy_of("b"), **traces), name="etcd02")
+    client, peer = trusted_cas.pki_mismatch(facts, copy_of("a"))
+    copy = "copy {} and its key into pki.dir as {}.pem".format
+    assert copy(paths.CLIENT_CA, "ca") in client.hint
+    assert copy(paths.PEER_CA, "peer-ca") in peer.hint
+    assert not list(trusted_cas.pki_mismatch(facts, copy_of("b")))

@@ -5,13 +5,14 @@ import errno
 import hmac
 import io
 import os
+import time
 from pathlib import Path
 
 import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from etcdops.errors import HostError
+from etcdops.errors import HostError, LoginFailed
 from etcdops.remote.ssh import known_hosts
 from etcdops.remote.ssh.host_certificate import authority_for
 from etcdops.remote.ssh.known_hosts import HostKey, KnownHosts, known_hosts_name, parse
@@ -281,3 +282,68 @@ def test_host_certificate_needs_the_signature_of_its_ca(is_forged: bool) -> None
     encoded = base64.b64encode(base64.b64decode(encoded).replace(b"host1", name))
     authority = authority_for(kind + b" " + encoded, name.decode(), 1)
     assert (authority is None) == is_forged
+
+
+def public_line(key: Ed25519PrivateKey) -> str:
+    encoding, format_ = serialization.Encoding, serialization.PublicFormat
+    return key.public_key().public_bytes(encoding.OpenSSH, format_.OpenSSH).decode()
+
+
+TRUSTED = "@cert-authority host2 {ca}"
+# The known_hosts file, the name in the certificate of [host2]:2222, the seconds until
+# it expires, and whether the host is accepted.
+CERTIFIED = {
+    "CA for the host": (TRUSTED, "host2", 3600, True),
+    "CA for the port": ("@cert-authority [host2]:2222 {ca}", "host2", 3600, True),
+    "CA for another port": ("@cert-authority [host2]:23 {ca}", "host2", 3600, False),
+    "CA for another host": ("@cert-authority host1 {ca}", "host2", 3600, False),
+    "different CA": ("@cert-authority host2 {other}", "host2", 3600, False),
+    "CA listed as a host key": ("host2 {ca}", "host2", 3600, False),
+    "certificate of another host": (TRUSTED, "host1", 3600, False),
+    "expired": (TRUSTED, "host2", -3600, False),
+    "expired, but the key is known": (TRUSTED + "\nhost2 {own}", "host2", -3600, True),
+    "revoked CA": (TRUSTED + "\n@revoked * {ca}", "host2", 3600, False),
+    "revoked key": (TRUSTED + "\n@revoked * {own}", "host2", 3600, False),
+    "different revoked key": (TRUSTED + "\n@revoked * {other}", "host2", 3600, True),
+}
+
+
+@pytest.mark.parametrize("case", CERTIFIED)
+def test_strict_mode_accepts_a_valid_certificate_from_a_trusted_ca(
+    tmp_path: Path, case: str
+) -> None:
+    text, principal, seconds_left, is_accepted = CERTIFIED[case]
+    ca, own = Ed25519PrivateKey.generate(), Ed25519PrivateKey.generate()
+    builder = serialization.SSHCertificateBuilder().public_key(own.public_key())
+    builder = builder.type(serialization.SSHCertificateType.HOST)
+    builder = builder.valid_principals([principal.encode()]).valid_after(0)
+    builder = builder.valid_before(int(time.time()) + seconds_left)
+    certificate = builder.sign(ca).public_bytes()
+    kind, encoded = public_line(own).split()
+    key = HostKey(kind, base64.b64decode(encoded))
+    file = tmp_path / "known_hosts"
+    file.write_text(text.format(ca=public_line(ca), own=public_line(own), other=LINE_B))
+    known = KnownHosts(file, accept_new=False)
+    if is_accepted:
+        known.check("[HOST2]:2222", key, certificate)
+    else:
+        with pytest.raises(LoginFailed):
+            known.check("[HOST2]:2222", key, certificate)
+
+
+@pytest.mark.parametrize(
+    ("names", "has_authority"),
+    [
+        ("@cert-authority host2", True),
+        ("@cert-authority [host2]:2222", True),
+        ("@cert-authority host1", False),
+        ("@revoked host2", False),
+        ("host2", False),
+    ],
+)
+def test_certificate_is_negotiated_only_if_a_ca_covers_the_host(
+    tmp_path: Path, names: str, has_authority: bool
+) -> None:
+    (tmp_path / "own").write_text(f"{names} {LINE_A}")
+    known = KnownHosts(tmp_path / "own", accept_new=False)
+    assert known.has_authority("[HOST2]:2222") is has_authority

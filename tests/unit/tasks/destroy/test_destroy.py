@@ -9,6 +9,7 @@ import pytest
 
 from etcdops import paths
 from etcdops.errors import HostsFailed, OpsError, Refused, Unreachable
+from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import apply, connected_clients
 from etcdops.remote.hosts.facts import HostFacts, Listener
@@ -23,7 +24,7 @@ from etcdops.tasks.destroy.destroy import DestroyPlan, belongs_to_other_tool, de
 from etcdops.tasks.destroy.final_backup import FinalBackup
 from etcdops.tasks.destroy.leftovers import Leftovers
 from etcdops.tasks.members import clean_host
-from etcdops.tasks.restore import restore_preflight
+from etcdops.tasks.restore import late_rescue, restore_preflight
 from tests.support.builders.cluster_state import (
     NAMES,
     config,
@@ -33,6 +34,7 @@ from tests.support.builders.cluster_state import (
     interrupted,
     path,
     serving,
+    with_restore,
 )
 from tests.support.fakes.fleet import FakeFleet
 
@@ -263,6 +265,62 @@ def test_confirmation_states_whether_the_data_is_deleted(
     DestroyPlan.plan(cluster.run, delete_data).ask([])
     assert ("delete" in questions[0]) is delete_data
     assert ("aside" in questions[0]) is not delete_data
+
+
+@pytest.mark.parametrize(
+    ("delete_data", "command"),
+    [(False, "inv destroy --dry-run"), (True, "inv destroy --delete-data --dry-run")],
+)
+def test_confirmation_mentions_the_removal_and_the_matching_dry_run(
+    cluster: Cluster, capsys, delete_data: bool, command: str
+) -> None:
+    cluster.has(running("etcd02"))
+    destroy(cluster.run, delete_data=delete_data)
+    shown = capsys.readouterr().err
+    assert "stop etcd, and remove its files" in shown
+    assert command in shown
+
+
+def with_old_data(*, is_saved: bool) -> HostFacts:
+    """Return a running etcd02 on which a restore has set data aside."""
+    state = RestoreState(set_aside=("1",), unsaved=() if is_saved else ("1",))
+    return with_restore(running("etcd02"), state)
+
+
+@pytest.mark.parametrize(
+    ("is_saved", "delete_data", "is_stored"),
+    [(False, True, True), (False, False, False), (True, True, False)],
+    ids=["unsaved", "unsaved but kept", "saved"],
+)
+def test_old_data_without_a_rescue_backup_is_stored_before_its_deletion(
+    cluster: Cluster, monkeypatch, is_saved: bool, delete_data: bool, is_stored: bool
+) -> None:
+    stored = []
+
+    def store_unsaved(run: Run) -> None:
+        assert run is cluster.run
+        stored.extend(cluster.remains["etcd02"].data)
+
+    monkeypatch.setattr(late_rescue, "store_unsaved", store_unsaved)
+    cluster.has(with_old_data(is_saved=is_saved), etcd02=Leftovers(data=(ASIDE,)))
+    planned = plan_lines(DestroyPlan.plan(cluster.run, delete_data).steps())
+    assert (f"here  {late_rescue.STORE_OLD_DATA}" in planned) is is_stored
+    destroy(cluster.run, delete_data=delete_data)
+    assert stored == ([ASIDE] if is_stored else [])
+    assert cluster.remains["etcd02"].data == (() if delete_data else (ASIDE,))
+
+
+def test_old_data_that_cannot_be_stored_prevents_any_removal(
+    cluster: Cluster, monkeypatch
+) -> None:
+    def store_unsaved(run: Run) -> None:
+        raise OpsError("the store is full")
+
+    monkeypatch.setattr(late_rescue, "store_unsaved", store_unsaved)
+    cluster.has(with_old_data(is_saved=False), etcd02=Leftovers(data=(ASIDE,)))
+    with pytest.raises(OpsError, match="the store is full"):
+        destroy(cluster.run, delete_data=True)
+    assert {*cluster.actions} <= {"confirm", "back up"}
 
 
 def test_dry_run_removes_nothing(cluster: Cluster) -> None:

@@ -1,6 +1,7 @@
 """What destroy backs up, and when it must abort."""
 
 from contextlib import contextmanager
+from dataclasses import replace
 from datetime import timedelta
 from itertools import count
 from pathlib import Path
@@ -176,6 +177,24 @@ def test_unreadable_member_is_only_a_warning_if_the_data_is_kept(
         f" etcd02: {script_failure.message}; the data stays on the hosts"
     ) in capsys.readouterr().err
     assert cluster.stored == []
+
+
+@pytest.mark.parametrize("deletes_data", [True, False])
+def test_doubtful_copy_is_accepted_only_if_the_data_is_kept(
+    cluster, monkeypatch, capsys, deletes_data: bool
+) -> None:
+    def save_newest(*args):
+        return replace(survivors.save_newest(*args), warnings=("a page is lost",))
+
+    monkeypatch.setattr(final_backup, "save_newest", save_newest)
+    if deletes_data:
+        with pytest.raises(OpsError, match=r"etcd02.* is damaged") as caught:
+            cluster.store(7, 9, 8)
+        assert caught.value.hint == final_backup.KEEP_DATA_HINT
+    else:
+        cluster.store(7, 9, 8, deletes_data=False)
+        assert "may be missing writes" in capsys.readouterr().err
+        assert cluster.stored == [("backup", 9)]
 
 
 def test_lost_connection_aborts_even_if_the_data_is_kept(cluster) -> None:
