@@ -559,6 +559,14 @@ def test_rotation_recorded_without_serial_numbers_starts_again(full: Keystore) -
     assert f"{full.rotation().started:%F %T}" == "2026-01-02 03:04:05"
 
 
+@pytest.mark.usefixtures("in_berlin")
+def test_resumed_rotation_keeps_its_start_time_in_utc(tmp_path: Path) -> None:
+    record = tmp_path / "rotating"
+    record.write_text("2026-01-02T03:04:05+00:00\nA1\n")
+    Keystore(tmp_path, PkiSection()).for_rotation().start_rotation(NOW)
+    assert record.read_text() == "2026-01-02T03:04:05+00:00\nA1\n"
+
+
 def test_any_run_continues_a_rotation(full: Keystore) -> None:
     later = NOW + timedelta(hours=1)
     full.for_rotation().start_rotation(later)

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from cryptography import x509
 
-from etcdops import paths
+from etcdops import paths, tolerated
 from etcdops.config.settings import Member, PkiSection
 from etcdops.errors import UsageError
 from etcdops.pki import revocation
@@ -273,6 +273,22 @@ def test_union_keeps_the_revocations_of_both_lists(
     merged = revocation.union(listed and crl_of(listed), crl_of(added))
     assert contents_of(merged) == expected
     assert (merged == crl_of(expected)) == (expected in (listed, added))
+
+
+def test_corrupt_host_crl_counts_as_empty_and_is_echoed() -> None:
+    echoed: list[str] = []
+    with tolerated.printing(echoed.append):
+        assert revocation.revoked_only_on_host(b"corrupt", ONE) == frozenset()
+    (line,) = echoed
+    assert "the host's list: is not a revocation list" in line
+
+
+def test_corrupt_certificate_has_no_serial_and_is_echoed() -> None:
+    echoed: list[str] = []
+    with tolerated.printing(echoed.append):
+        assert revocation.serials_of(b"corrupt") == []
+    (line,) = echoed
+    assert line.startswith("tolerated in etcdops.pki.revocation:")
 
 
 def test_corrupt_local_crl_is_reported_and_kept(tmp_path: Path) -> None:

@@ -20,12 +20,14 @@ from etcdops.errors import (
     Unreachable,
     exit_code,
 )
+from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.host_results import HostResults
 from etcdops.recovery.execution import executor as module
 from etcdops.recovery.execution.executor import Executor, PlanFailed, history_includes
 from etcdops.recovery.execution.restored_snapshot import latest_in_store
 from etcdops.recovery.plan.coverage import Damage, Gap
 from etcdops.recovery.plan.high_water_mark import HighWaterMark
+from etcdops.recovery.plan.member_wal import WALS
 from etcdops.recovery.plan.planner import Plan, PlanRefused
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime, RecoveryPoint
 from etcdops.recovery.plan.timeline import Timeline
@@ -54,6 +56,7 @@ from tests.support.builders.wal_archives import (
 )
 from tests.support.recordings import snapshots
 from tests.support.recordings.snapshots import NOW
+from tests.unit.recovery.plan.situations import wal_from
 
 
 def test_store_outage_does_not_cause_fallback_to_an_older_backup(
@@ -395,3 +398,25 @@ def test_backup_pruned_during_a_restore_is_not_replaced_by_an_older_one(
         with pytest.raises(Refused) as refusal:
             executor.fetch(planned)
     assert refusal.value.kind == "store-changed"
+
+
+@pytest.mark.parametrize(("ids", "hosts"), [([ID], ["etcd02"]), ([], [])])
+def test_timeline_with_only_set_aside_data_is_found_by_its_id(
+    backups, monkeypatch, ids: list[str], hosts: list[str]
+) -> None:
+    wals = [replace(wal, aside="aside-1") for _, wal in wal_from(0)]
+    backups.on_hosts = HostResults({})
+    stopped = View(healthy=False, status=None)
+    set_members(monkeypatch, stopped, replace(stopped, probed={WALS: wals}))
+    timeline = Executor.with_hosts(backups, *ids).catalog.timeline(ID)
+    assert [host for host, _ in timeline.wals] == hosts
+
+
+def test_encrypted_archive_is_read_with_the_configured_identity(tmp_path: Path) -> None:
+    archive = Archive(tmp_path, {"age": age(tmp_path).model_dump()})
+    archive.back_up(2)
+    archive.write(1)
+    with open_backups(archive.run) as backups:
+        executor = Executor.of_store(backups)
+        reader = executor.archive_of(executor.catalog.timeline(ID))
+        assert [entry.index for entry in reader.entries_from(1)] == [2, 3]

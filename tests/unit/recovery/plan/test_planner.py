@@ -484,6 +484,31 @@ class TestOtherTargets:
         assert made.end == RecoveryPoint(END)
         assert plan(catalog(), target, damaged(rescue)).base in BACKUPS
 
+    @pytest.mark.parametrize(
+        ("positions", "last"),
+        [([(40, 41), (40, 42)], 1), ([(40, 41), (39, 42)], 0), ([(40, None)], None)],
+        ids=["later entry", "higher revision", "no entry"],
+    )
+    def test_changes_of_a_replaced_timeline_are_read_from_its_furthest_backup(
+        self, positions, last
+    ):
+        backups = [
+            base(entry, 2 - index, revision=revision, compact_revision=0)
+            for index, (revision, entry) in enumerate(positions)
+        ]
+        wals = [(host, replace(wal, aside="aside-1")) for host, wal in wal_from(0)]
+        target = ChangesSince(Timeline(ID, backups, wals=wals), 5, END, END)
+        assert plan(catalog(), target).base == (None if last is None else backups[last])
+
+    @pytest.mark.parametrize(("compacted", "uses_rescue"), [(0, True), (1, False)])
+    def test_all_changes_are_read_from_a_rescue_backup_only_if_it_is_uncompacted(
+        self, compacted, uses_rescue
+    ):
+        rescue = base(40, 1, purpose="rescue", compact_revision=compacted)
+        wals = [(host, replace(wal, aside="aside-1")) for host, wal in wal_from(0)]
+        target = ChangesSince(Timeline(ID, [rescue], wals=wals), 0, END, END)
+        assert plan(catalog(), target).base == (rescue if uses_rescue else None)
+
 
 @pytest.mark.parametrize("target", [Latest(), AtRevision(35)])
 def test_a_refusal_names_at_most_three_damaged_files(target):

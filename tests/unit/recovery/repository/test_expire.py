@@ -3,11 +3,12 @@
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from etcdops.config.settings import KeepSection
-from etcdops.errors import Reason
+from etcdops.errors import HostError, Reason
 from etcdops.recovery.plan.coverage import Damage
 from etcdops.recovery.plan.high_water_mark import HighWaterMark
 from etcdops.recovery.repository import expire
@@ -22,6 +23,7 @@ from etcdops.tasks.backup.prune import prune
 from tests.stores.made_up_archive import Archive
 from tests.support.builders.wal_archives import HOUR, ID, base, file, health
 from tests.support.recordings.snapshots import NOW, config
+from tests.unit.recovery.plan.situations import damaged
 
 
 @pytest.fixture
@@ -87,6 +89,15 @@ def test_nothing_is_read_or_recorded_if_nothing_expires(archive, successor) -> N
     assert not (archive.directory / ".etcdops").exists()
 
 
+def test_store_is_not_listed_again_if_no_backup_needs_verifying(
+    archive: Archive, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    old, new = archive.back_up(2), archive.back_up(1)
+    monkeypatch.setattr(LocalStore, "files", Mock(side_effect=HostError("timed out")))
+    retention = Retention(expired_backups=[old], successors=[new])
+    assert [*expire.expire(Repository(archive.run), retention, new.name)] == [old.name]
+
+
 LAST = KeepSection(last=1)
 OLD, MIDDLE, NEW = base(1, 9), base(5, 6), base(9, 1)
 SEGMENTS = [file(2, 5, 7), file(6, 9, 2), file(10, 12, 0)]
@@ -97,8 +108,8 @@ def retention(directory: Path, store=None, **backup) -> Retention:
     return expire.effective_retention(config(directory, **backup), store, LAST)
 
 
-def with_listing(**known):
-    store = health(SEGMENTS, [OLD, MIDDLE, NEW])
+def with_listing(segments=SEGMENTS, **known):
+    store = health(segments, [OLD, MIDDLE, NEW])
     listing = replace(store.catalog.listing, **known)
     return replace(store, catalog=replace(store.catalog, listing=listing))
 
@@ -108,7 +119,12 @@ def test_store_with_missing_files_keeps_everything(tmp_path: Path) -> None:
     assert retention(tmp_path, store) == Retention(blocker="gone; put it back")
 
 
-def test_without_continuous_the_archive_keeps_its_first_backup(tmp_path: Path) -> None:
+@pytest.mark.parametrize("hours_ahead", [0, 3])
+def test_without_continuous_the_archive_keeps_its_first_backup(
+    tmp_path: Path, monkeypatch, hours_ahead: int
+) -> None:
+    here = SimpleNamespace(now=lambda zone: NOW - hours_ahead * HOUR)
+    monkeypatch.setattr(expire, "datetime", here)
     result = retention(tmp_path)
     assert (result.expired_backups, result.expired_segments) == ([MIDDLE], [])
 
@@ -185,3 +201,105 @@ def test_window_is_trimmed_before_its_segments_are_deleted(
         prune(archive.run, ID, keep=2)
     assert archive.stored_entries() == {4, 5, 6, 7}
     assert keeps_everything.health().shortfall is None
+
+
+@pytest.mark.parametrize(
+    ("disputed", "is_explicit", "is_blocked"),
+    [(NEW, False, True), (NEW, True, False), (MIDDLE, False, False)],
+    ids=["newest", "newest with --keep", "older"],
+)
+def test_nothing_expires_while_the_newest_backup_is_disputed(
+    tmp_path: Path, disputed: Manifest, is_explicit: bool, is_blocked: bool
+) -> None:
+    backups = [
+        backup.model_copy(update={"disputed": backup == disputed})
+        for backup in (OLD, MIDDLE, NEW)
+    ]
+    store = health([], backups)
+    result = expire.effective_retention(config(tmp_path), store, LAST, is_explicit)
+    assert ("no majority" in result.blocker) is is_blocked
+    assert [*result.expired_backups] == ([] if is_blocked else backups[:2])
+
+
+# Deleting one backup
+
+FOR_LATEST = "restore latest needs it"
+FOR_WAL = "WAL replay starts from it"
+TWO_HOURS = {"continuous": {"keep": "2h"}}
+
+
+@pytest.mark.parametrize(
+    ("backup", "settings", "unusable", "reason"),
+    [
+        (NEW, {}, [], FOR_LATEST),
+        (OLD, {}, [], FOR_WAL),
+        (MIDDLE, TWO_HOURS, [], FOR_WAL),
+        # These backups take the place of a damaged file.
+        (MIDDLE, {}, [NEW], FOR_LATEST),
+        (MIDDLE, {}, [SEGMENTS[0]], FOR_WAL),
+        # The file may be intact on a different machine.
+        (NEW, {}, [NEW], FOR_LATEST),
+    ],
+)
+def test_single_backup_is_kept_if_needed_with_or_without_the_damaged_files(
+    tmp_path: Path, backup: Manifest, settings: dict, unusable: list, reason: str
+) -> None:
+    store = replace(with_listing(), damage=damaged(*unusable))
+    result = expire.retention_of_one(config(tmp_path, **settings), store, backup)
+    assert (result.kept[backup.name], result.expired_backups) == (reason, ())
+
+
+@pytest.mark.parametrize(
+    ("backup", "settings", "unusable", "successor"),
+    [
+        (MIDDLE, {}, [], NEW),
+        (MIDDLE, {}, [MIDDLE], NEW),
+        (OLD, TWO_HOURS, [], NEW),
+        (OLD, TWO_HOURS, [NEW], MIDDLE),
+    ],
+)
+def test_single_backup_is_deleted_once_its_usable_successor_is_verified(
+    tmp_path: Path, backup: Manifest, settings: dict, unusable: list, successor
+) -> None:
+    store = replace(with_listing(), damage=damaged(*unusable))
+    result = expire.retention_of_one(config(tmp_path, **settings), store, backup)
+    assert (result.expired_backups, result.successors) == ([backup], [successor])
+    assert result.kept.keys() == {OLD.name, MIDDLE.name, NEW.name} - {backup.name}
+    assert not result.expired_segments
+
+
+@pytest.mark.parametrize(
+    ("problem", "blocker"),
+    [
+        ({"shortfall": Reason("gone", "put it back")}, "gone; put it back"),
+        ({"damage": damaged(SEGMENTS[2])}, "the store reaches only revision 9"),
+    ],
+)
+def test_single_backup_is_kept_while_the_store_is_incomplete(
+    tmp_path: Path, problem: dict, blocker: str
+) -> None:
+    store = replace(with_listing(), **problem)
+    result = expire.retention_of_one(config(tmp_path), store, MIDDLE)
+    assert result.blocker.startswith(blocker)
+    assert not result.expired_backups
+
+
+@pytest.mark.parametrize(("backup", "expired"), [(MIDDLE, []), (OLD, [OLD])])
+def test_protection_keeps_only_its_own_backup(
+    tmp_path: Path, backup: Manifest, expired: list[Manifest]
+) -> None:
+    store = with_listing([], protected={MIDDLE.name})
+    result = expire.retention_of_one(config(tmp_path), store, backup)
+    assert [*result.expired_backups] == expired
+    assert result.kept[MIDDLE.name] == "it is protected"
+
+
+def test_single_backup_is_kept_for_the_longer_window_of_another_directory(
+    tmp_path: Path,
+) -> None:
+    longer = config(tmp_path / "other", continuous={"keep": "8h"})
+    theirs = base(7, 3, retention=RetentionSettings.of(longer))
+    store = health(SEGMENTS, [OLD, MIDDLE, theirs, NEW])
+    result = expire.retention_of_one(config(tmp_path, **TWO_HOURS), store, OLD)
+    assert (result.kept[OLD.name], result.expired_backups) == (FOR_WAL, ())
+    assert "longer retention" in result.kept[theirs.name]

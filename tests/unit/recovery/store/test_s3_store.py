@@ -127,7 +127,7 @@ def test_object_that_arrives_damaged_leaves_no_backup(
 ) -> None:
     bucket.objects["other"] = b"other"
     bucket.corrupts = name
-    with pytest.raises(OpsError):
+    with pytest.raises(OpsError, match=f"{name}: the data read back differs"):
         store.add(source, BACKUP, no_progress)
     assert bucket.objects == {"other": b"other"}
 
@@ -183,7 +183,7 @@ def test_snapshot_is_kept_if_its_manifest_cannot_be_deleted(
 ) -> None:
     bucket.objects |= STORED
     bucket.errors["delete", BACKUP.document] = error("failed")
-    with pytest.raises(expected):
+    with pytest.raises(expected, match="failed"):
         store.remove(BACKUP)
     assert bucket.objects == STORED
 

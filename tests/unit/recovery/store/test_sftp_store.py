@@ -7,10 +7,12 @@ from unittest.mock import Mock
 
 import pytest
 
+from etcdops import tolerated
 from etcdops.config.settings import SftpSection, SshSection
 from etcdops.errors import HostError, OpsError
 from etcdops.recovery.store.sftp import SftpStore
-from etcdops.remote.ssh.sftp import RemoteFile
+from etcdops.recovery.store.store import DeletionRefused
+from etcdops.remote.ssh.sftp import NoPermission, RemoteFile
 from tests.support.recordings.snapshots import manifest, no_progress, put
 
 DATA = b"snapshot"
@@ -27,6 +29,7 @@ class Server:
     Attributes:
         files: The contents by path, relative to the store.
         errors: The error to raise for an operation and a path.
+        undeletable: The error to return for a path instead of deleting it.
         corrupts: The file whose content is damaged on the way.
     """
 
@@ -37,6 +40,7 @@ class Server:
         self.directories: set[str] = set()
         self.log: list[tuple[str, str]] = []
         self.errors: dict[tuple[str, str], BaseException] = {}
+        self.undeletable: dict[str, OpsError] = {}
         self.corrupts = ""
 
     def _name(self, path: str, operation: str = "") -> str:
@@ -76,12 +80,18 @@ class Server:
         self.files[self._name(new, "replace")] = self.files.pop(self._name(old))
 
     def chunks(self, path: str) -> list[bytes]:
-        return [self.files[self._name(path)]]
+        data = self.files[self._name(path)]
+        return [data[:1], data[1:]]
 
     def remove_many(self, paths: list[str]) -> dict[str, OpsError]:
+        errors = {}
         for path in paths:
-            self.files.pop(self._name(path, "remove"), None)
-        return {}
+            name = self._name(path, "remove")
+            if name in self.undeletable:
+                errors[path] = self.undeletable[name]
+            else:
+                self.files.pop(name, None)
+        return errors
 
 
 @pytest.fixture
@@ -139,7 +149,7 @@ def test_file_that_arrives_damaged_leaves_no_backup(
 ) -> None:
     server.files |= OTHERS
     server.corrupts = f"{name}.part"
-    with pytest.raises(HostError):
+    with pytest.raises(HostError, match=f"{name}: the data read back differs"):
         store.add(source, BACKUP, no_progress)
     assert server.files == OTHERS
 
@@ -167,6 +177,36 @@ def test_failed_repair_changes_neither_file(store, server, source, name) -> None
     with pytest.raises(HostError):
         store.add(source, BACKUP, no_progress)
     assert server.files == damaged
+
+
+def test_intact_backup_is_not_replaced(store, server, source) -> None:
+    server.files |= STORED
+    with pytest.raises(OpsError, match=f"already contains {BACKUP.name}"):
+        store.add(source, BACKUP, no_progress)
+    assert server.files == STORED
+
+
+@pytest.mark.parametrize(("name", "echoes"), [(BACKUP.file, 0), (BACKUP.document, 1)])
+def test_damaged_backup_is_replaced(store, server, source, name, echoes: int) -> None:
+    server.files |= STORED | {name: b"{"}
+    echoed: list[str] = []
+    with tolerated.printing(echoed.append):
+        store.add(source, BACKUP, no_progress)
+    assert server.files == STORED
+    assert sum(f"{name}: not a valid manifest" in line for line in echoed) == echoes
+
+
+@pytest.mark.parametrize(
+    ("error", "expected"), [(NoPermission, DeletionRefused), (HostError, HostError)]
+)
+def test_only_a_missing_permission_counts_as_a_refused_deletion(
+    store, server, error: type[OpsError], expected: type[OpsError]
+) -> None:
+    server.files |= OTHERS | STORED
+    server.undeletable[BACKUP.document] = error("failed")
+    with pytest.raises(expected, match="failed"):
+        list(store.remove_each([OTHER, BACKUP]))
+    assert server.files == STORED
 
 
 def test_failed_cleanup_does_not_hide_the_original_error(store, server, source) -> None:

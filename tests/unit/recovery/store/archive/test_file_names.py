@@ -56,6 +56,11 @@ def test_file_name_matches_only_its_own_entries():
         assert not TO_20.matches(other)
 
 
+@pytest.mark.parametrize(("last", "is_idle"), [(20, True), (21, False), (22, False)])
+def test_only_a_segment_without_entries_is_idle(last, is_idle):
+    assert file(21, last, 0).is_idle is is_idle
+
+
 def test_only_old_unfinished_files_of_ours_are_found():
     part = f"{TO_20.name}.0a1b2c3d.part"
     names = [NAME, part, f"{NAME}.my.copy", "notes.1.part"]

@@ -94,6 +94,11 @@ def test_newer_format_is_refused():
     )
 
 
+def test_segment_larger_than_one_read_is_unpacked_completely():
+    entries = [WalEntry(7, 2, bytes(segments.READ_SIZE)), WalEntry(8, 2, b"last")]
+    assert unpack("a.gz", replace(SEGMENT, entries=entries).compressed())[1] == entries
+
+
 def test_decompression_stops_at_the_size_limit(monkeypatch):
     monkeypatch.setattr(segments, "MIB", 10)
     monkeypatch.setattr(segments, "MAX_SIZE", len(CONTENT))
