@@ -491,3 +491,14 @@ def test_database_is_read_with_the_long_timeout_by_default(cluster) -> None:
     assert cluster.run.fleet.on("etcd03", rollback.read_data_mark) is None
     ((_, seconds),) = cluster.reads
     assert seconds >= rollback.READ_SECONDS
+
+
+@pytest.mark.parametrize(
+    ("ahead", "subject"),
+    [(("etcd02",), "etcd02 holds"), (("etcd02", "etcd03"), "etcd02, etcd03 hold")],
+)
+def test_members_that_alone_are_ahead_get_a_conditional_restore_hint(ahead, subject):
+    mark = HighWaterMark(1, 50, "etcd02")
+    reason = ClusterRollback(41, mark, "`inv restore`", only_on=ahead).reason
+    assert reason.message.startswith(f"{subject} different data")
+    assert reason.hint.endswith("and writes are missing, `inv restore`")

@@ -10,6 +10,7 @@ import pytest
 from etcdops import atomic_file
 from etcdops.errors import OpsError
 from etcdops.recovery.store import workspace as workspaces
+from etcdops.recovery.store.hung_directory import HungDirectory
 from etcdops.recovery.store.workspace import (
     delete_own_workspaces,
     workspace,
@@ -88,12 +89,15 @@ def test_workspace_that_cannot_be_locked_is_deleted(
     assert list(tmp_path.glob(".work-*")) == []
 
 
+@pytest.mark.parametrize(
+    "error", [OSError(errno.ESTALE, "Stale file handle"), HungDirectory("no response")]
+)
 def test_unreadable_store_does_not_prevent_an_encrypted_backup(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: Exception
 ) -> None:
     def delete_unused(directory: Path) -> None:
         if directory.name == "share":
-            raise OSError(errno.ESTALE, "Stale file handle")
+            raise error
 
     monkeypatch.setattr(workspaces, "_delete_unused", delete_unused)
     with workspace_for(config(tmp_path, dir="share", age=AGE)) as work:
@@ -109,3 +113,14 @@ def test_error_names_the_directory_that_has_no_room_for_a_workspace(
     monkeypatch.setattr("tempfile.mkdtemp", fail)
     with pytest.raises(OpsError, match=tmp_path.name), workspace(tmp_path):
         pass
+
+
+def test_failed_sync_of_the_deletion_does_not_fail_the_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(_: Path) -> None:
+        raise OSError(errno.EIO, "Input/output error")
+
+    with workspace(tmp_path) as work:
+        monkeypatch.setattr(atomic_file, "sync", fail)
+    assert not work.exists()

@@ -167,6 +167,25 @@ def test_only_a_manual_change_makes_a_file_unmanaged(name, changed, count):
 
 
 @pytest.mark.parametrize(
+    ("name", "mode", "owner", "locks_out"),
+    [
+        (paths.SERVER, 0o640, "etcd:app", True),
+        (paths.CLIENT, 0o604, "root:root", True),
+        (paths.PEER, 0o600, "app:app", True),
+        (paths.SERVER, 0o400, "etcd:etcd", False),
+        (paths.SERVER, 0o711, "root:root", False),
+        (paths.CONF, 0o666, "app:app", False),
+    ],
+)
+def test_resetting_a_shared_key_locks_out_only_in_an_adopted_cluster(
+    name: str, mode: int, owner: str, locks_out: bool
+) -> None:
+    target = with_path(deployed(), name, mode=mode, owner=owner)
+    assert found_on(replace(target, was_adopted=True)) == [(name, locks_out)]
+    assert found_on(target) == [(name, False)]
+
+
+@pytest.mark.parametrize(
     ("name", "task"), [(paths.UNIT, "deploy"), (paths.BACKUP, "snapshot.schedule")]
 )
 def test_hint_names_the_task_that_replaces_the_file(name: str, task: str) -> None:

@@ -7,8 +7,16 @@ import pytest
 
 from etcdops.errors import HostError, HostsFailed, Refused
 from etcdops.formats.etcd.runtime import RETIRE_MEMBER
+from etcdops.formats.etcd.why_down import MOUNT_POINT_HINT
 from etcdops.host_scripts import CLEAN_HOST, REMOVE_SCHEDULE
-from etcdops.paths import BACKUP_FILES, BACKUP_TIMER, CONF, CURRENT, IDENTITY
+from etcdops.paths import (
+    BACKUP_FILES,
+    BACKUP_TIMER,
+    CONF,
+    CURRENT,
+    IDENTITY,
+    INHERITED_CA,
+)
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.members import clean_host
 from etcdops.tasks.members.clean_host import skip_reason
@@ -97,6 +105,8 @@ def test_data_on_a_mount_point_cannot_be_set_aside() -> None:
     with pytest.raises(Refused) as refused:
         clean_host.leftovers(serving(mounted=True))
     assert refused.value.kind == "data-is-mount-point"
+    assert "is a mount point" in refused.value.message
+    assert refused.value.hint == MOUNT_POINT_HINT
 
 
 @pytest.mark.parametrize(
@@ -150,3 +160,21 @@ def test_identity_is_deleted_after_everything_that_could_start_etcd(
     with pytest.raises(HostsFailed):
         clean_host.remove_member(fake_hosts.run(), "etcd01")
     assert list(host.files()) == [IDENTITY]
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize("dependents", [{}, {"patroni.service": "running"}])
+def test_stopped_dependents_are_forgotten_on_the_cleaned_host(
+    fake_hosts: FakeHosts, dependents: dict[str, str]
+) -> None:
+    record = "/var/lib/etcdops-dependents"
+    fake_hosts["etcd02"].put(record)
+    clean_host.remove_all(fake_hosts.run(), "etcd02", fresh(dependents=dependents))
+    assert (record in fake_hosts["etcd02"].files()) == (not dependents)
+
+
+@pytest.mark.parametrize("existing", [[], [INHERITED_CA]])
+def test_files_from_before_a_takeover_are_mentioned_if_they_exist(capsys, existing):
+    fact = fresh(paths=dict.fromkeys(existing))
+    clean_host.remove_all(run_of(FakeFleet()), "etcd02", fact)
+    assert ("/etc/etcd/adopted" in capsys.readouterr().err) == bool(existing)

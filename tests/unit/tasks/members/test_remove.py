@@ -12,12 +12,12 @@ import pytest
 
 from etcdops import paths
 from etcdops.config.load import load_config
-from etcdops.errors import Refused, Unreachable, UsageError
+from etcdops.errors import OtherCluster, Refused, Unreachable, UsageError
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.formats.etcd.runtime import RETIRE_MEMBER
 from etcdops.host_results import HostResults
-from etcdops.remote.cluster.revoked_connections import Closing
+from etcdops.remote.cluster.revoked_connections import RESTART, Closing
 from etcdops.remote.firewall.ports import RuleChanges
 from etcdops.remote.hosts.facts import Facts, HostFacts
 from etcdops.remote.runs.client_impact import ClientImpact
@@ -451,7 +451,11 @@ def test_dry_run_lists_the_files_to_remove(cluster: Cluster, capsys) -> None:
 
 @pytest.mark.parametrize(
     ("host", "warned"),
-    [(Unreachable("down"), ["etcd03"]), (serving("etcd03", running={}), [])],
+    [
+        (Unreachable("down"), ["etcd03"]),
+        (serving("etcd03", running={}), []),
+        (OtherCluster("prod", "etcd03"), []),
+    ],
 )
 def test_manual_cleanup_is_advised_only_for_an_unreachable_host(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, host, warned: list[str]
@@ -481,3 +485,38 @@ def test_only_the_host_of_a_member_is_expected_back(cluster, capsys, is_member) 
     cluster.members = [member("etcd01"), *[member("etcd02", learner=True)] * is_member]
     cluster.remove("etcd03")
     assert ("when it is back" in capsys.readouterr().err) == is_member
+
+
+def test_member_without_a_status_is_not_asked_to_remove_itself(cluster) -> None:
+    cluster.facts["etcd03"] = serving("etcd03", view=view("etcd03", status=None))
+    assert "remove etcd03 (3) via 12" in cluster.remove("etcd03")
+
+
+@pytest.mark.parametrize(
+    ("with_keys", "certificates", "restarted"),
+    [({"etcd04"}, {}, NAMES), (set(), {"peer.pem": ""}, NAMES), (set(), {}, ())],
+    ids=["keys in pki.dir", "keys on the host", "no keys"],
+)
+def test_connections_are_closed_only_if_keys_are_revoked(
+    cluster: Cluster, monkeypatch, capsys, with_keys, certificates, restarted
+) -> None:
+    def plan(run: Run, facts: Facts, revokes: bool) -> Closing:
+        return Closing(run, facts, [*facts] if revokes else [])
+
+    monkeypatch.setattr(remove.revoked_connections, "plan", plan)
+    cluster.members.append(member("etcd04"))
+    cluster.facts["etcd04"] = serving("etcd04", certificates=certificates)
+    cluster.with_keys = with_keys
+    cluster.run.dry_run = True
+    cluster.remove("etcd04")
+    lines = capsys.readouterr().out.splitlines()
+    assert [line.split()[0] for line in lines if RESTART in line] == [*restarted]
+
+
+@pytest.mark.parametrize("has_connections", [False, True])
+def test_repeated_removal_has_nothing_to_do_unless_it_closes_connections(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, capsys, has_connections: bool
+) -> None:
+    monkeypatch.setattr(remove.revoked_connections, "resume", lambda _: has_connections)
+    cluster.remove("etcd09")
+    assert ("nothing to do" in capsys.readouterr().out) is not has_connections

@@ -11,8 +11,12 @@ from etcdops.errors import HostError, HostsFailed, OpsError, Refused, Unreachabl
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd.runtime import KubeadmPods
+from etcdops.formats.etcd_files.stored_data import StoredData
+from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.host_results import HostResults
+from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
+from etcdops.remote.hosts.restart_state import RestartState
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore import old_cluster
 from etcdops.tasks.restore.old_cluster import OldCluster, lost_hosts_hint
@@ -165,6 +169,47 @@ SEPARATE = serving(
 )
 def test_cluster_state_follows_from_the_hosts(hosts, name, expected) -> None:
     assert getattr(cluster(*hosts), name) == expected
+
+
+MOVED = stopped(conf={"ETCD_INITIAL_ADVERTISE_PEER_URLS": "https://192.0.2.99:2380"})
+FIVE_MEMBERS = EffectiveSettings(
+    {"initial-cluster": ",".join(f"etcd0{number}=URL" for number in range(1, 6))}
+)
+ONE_OF_FIVE = stopped(next_start=RestartState(settings=FIVE_MEMBERS))
+
+
+@pytest.mark.parametrize(
+    ("hosts", "intact"),
+    [
+        ((stopped(), DOWN, stopped()), ["etcd01", "etcd03"]),
+        ((stopped(), DAMAGED, stopped()), ["etcd01", "etcd03"]),
+        ((stopped(), DAMAGED, DOWN), []),
+        ((stopped(), RECOVERING, DOWN), ["etcd01", "etcd02"]),
+        ((stopped(), with_restore(DAMAGED, RECOVERING.view.restore), DOWN), []),
+        ((stopped(), MOVED, MOVED), [*NAMES]),
+        ((MOVED, MOVED, MOVED), []),
+        ((ONE_OF_FIVE, ONE_OF_FIVE, ONE_OF_FIVE), [*NAMES]),
+        ((stopped(), ONE_OF_FIVE, DOWN), []),  # config.yaml omits two voters
+    ],
+)
+def test_intact_quorum_has_only_voters_that_can_start(hosts, intact) -> None:
+    assert cluster(*hosts).intact_quorum(config()) == intact
+
+
+@pytest.mark.parametrize(
+    ("version", "third", "intact"),
+    [
+        ("3.6.16", stopped(), []),
+        # This release does not store a promotion, so the host's identity decides.
+        ("3.5.19", stopped(identity={}), []),
+        ("3.5.19", stopped(), ["etcd01", "etcd03"]),
+    ],
+)
+def test_stored_learner_does_not_count_toward_a_quorum(version, third, intact) -> None:
+    learner = RecordedMember("3", "etcd03", (peer_url("etcd03"),), learner=True)
+    stored = {"etcd03": StoredData(0, members=(learner,))}
+    old = replace(cluster(stopped(), DOWN, third), stored=stored)
+    assert old.intact_quorum(config(version)) == intact
 
 
 def test_split_brain_takes_precedence_over_advice_on_lost_hosts() -> None:

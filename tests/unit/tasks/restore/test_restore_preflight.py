@@ -11,15 +11,19 @@ import pytest
 
 from etcdops import paths
 from etcdops.config.settings import PkiSection
-from etcdops.errors import Refused, Unreachable
+from etcdops.errors import HostError, Refused, Unreachable
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
+from etcdops.formats.etcd.runtime import KubeadmPods
+from etcdops.formats.etcd.why_down import MOUNT_POINT_HINT
 from etcdops.formats.etcd_files.verify import SnapshotInfo
 from etcdops.host_results import HostResults
 from etcdops.output import format_size
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.keystore import Keystore
 from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.hosts.restart_state import RestartState
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.restore import restore_preflight
@@ -205,8 +209,10 @@ def test_data_directory_that_is_a_mount_point_is_refused() -> None:
     assert [str(reason) for reason in reasons] == [
         "etcd02: /var/lib/etcd/default.etcd is a mount point and cannot be renamed"
     ]
+    assert reasons[0].hint == MOUNT_POINT_HINT
 
 
+AWAY = Unreachable("no answer")
 NOW = datetime.now(UTC)
 OTHER_CA = CA.create("Other", "ecdsa-p256", timedelta(days=9), NOW)
 
@@ -362,10 +368,67 @@ def test_unreachable_member_is_refused_only_if_it_has_a_quorum(
         f"case $* in *=https://{cluster_state.address('etcd01')}:2379*health) {response} ;;"
         " *) exit 1 ;; esac",
     )
-    away = Unreachable("no answer")
-    facts = HostResults({"etcd01": away, "etcd02": away, "etcd03": cut_short("etcd03")})
+    facts = HostResults({"etcd01": AWAY, "etcd02": AWAY, "etcd03": cut_short("etcd03")})
     refusals = restore_preflight.serving_without_ssh(fake_hosts.run(), facts)
     assert [refusal.host for refusal in refusals] == ["etcd01"] * is_refused
+
+
+@pytest.mark.linux
+def test_host_reports_the_peer_ports_that_accept_connections(fake_hosts: FakeHosts):
+    fake_hosts["etcd03"].program("etcdctl", "exit 1")
+    # This bash stands in for the connection. Its last argument is the port.
+    fake_hosts["etcd03"].program("bash", "case $4 in *80) ;; *) exit 1 ;; esac")
+    facts = HostResults({"etcd01": AWAY, "etcd02": AWAY, "etcd03": cut_short("etcd03")})
+    refusals = restore_preflight.serving_without_ssh(fake_hosts.run(), facts)
+    assert [refusal.host for refusal in refusals] == ["etcd01", "etcd02"]
+
+
+@pytest.mark.parametrize(("tls", "scheme"), [(True, "https"), (False, "http")])
+def test_serving_and_shielded_members_are_refused_together(tmp_path, tls, scheme):
+    shielded = ["etcd01", "etcd04", "etcd05"]
+    run = run_in(
+        tmp_path,
+        [f"etcd03 {cluster_state.client_url('etcd02', scheme)} health"],
+        [(cluster_state.address(name), paths.PEER_PORT) for name in shielded],
+        members=(*NAMES, "etcd04", "etcd05"),
+        tls=tls,
+    )
+    facts = dict.fromkeys(run.names, AWAY) | {"etcd03": cut_short("etcd03")}
+    refusals = restore_preflight.serving_without_ssh(run, HostResults(facts))
+    assert [refusal.host for refusal in refusals] == ["etcd02", *shielded]
+    assert {refusal.kind for refusal in refusals} == {"lost-member-serves"}
+
+
+def test_failed_probe_on_one_host_does_not_hide_what_another_found(tmp_path) -> None:
+    run = run_in(tmp_path, [f"etcd03 {cluster_state.client_url('etcd02')} health"])
+
+    def fail(*_: object, check: bool) -> CommandResult:
+        if check:
+            raise HostError("Input/output error")
+        return CommandResult(1, "", "Input/output error", 0.0)
+
+    hosts = {
+        "etcd01": SimpleNamespace(run_with_credentials=fail),
+        "etcd03": run.fleet["etcd03"],
+    }
+    run._fleet = FakeFleet(hosts.get)
+    facts = HostResults({**three(cut_short), "etcd02": AWAY})
+    (refusal,) = restore_preflight.serving_without_ssh(run, facts)
+    assert refusal.host == "etcd02"
+
+
+@pytest.mark.parametrize(("host", "count"), [("etcd02", 0), ("etcd04", 1)])
+def test_former_member_at_the_address_of_a_current_one_is_not_running(
+    tmp_path: Path, host: str, count: int
+) -> None:
+    former = replace(member(host), id=9, name="former")
+    peer_port = cluster_state.address(host), cluster_state.layout(host).peer_port
+    refusals = restore_preflight.running_members_not_in_config(
+        run_in(tmp_path, open_ports=[peer_port]),
+        three(serving, *listing(former)),
+        "status",
+    )
+    assert len(refusals) == count
 
 
 @pytest.mark.parametrize("is_in_config", [True, False])
@@ -389,8 +452,7 @@ def test_quorum_behind_a_blocked_client_port_is_refused(
     run = run_in(tmp_path, open_ports=open_ports)
     facts = HostResults({"etcd03": serving("etcd03")})
     if is_in_config:
-        away = Unreachable("no answer")
-        facts = HostResults({"etcd01": away, "etcd02": away, **facts})
+        facts = HostResults({"etcd01": AWAY, "etcd02": AWAY, **facts})
     else:
         run.config = cluster_state.config(members=["etcd03"])
     refusals = restore_preflight.serving_without_ssh(run, facts)
@@ -422,3 +484,43 @@ def test_copy_of_a_cluster_must_not_use_the_original_keys(
     assert found == ({"pki-of-other-cluster"} if is_refused else set())
     without_tls = run_in(tmp_path, tls=False)
     assert not list(restore_preflight.keys_of_other_cluster(without_tls, manifest))
+
+
+OTHER_ETCD = {"other_data": ("/srv/kv",), "other_units": (paths.SERVICE,)}
+LISTENING = {"listen-client-urls": cluster_state.client_url("etcd03")}
+NEXT_START = RestartState(running=EffectiveSettings(LISTENING))
+PODS = KubeadmPods(manager="kubeadm", data_dir=paths.STATE_DIR)
+REPLACED = "etcd02: this replaces another etcd installation"
+NEEDS_TLS = "etcd02: this locks out the old installation's clients, which use plain"
+NOT_READ = "etcd02: the etcd data in /srv/kv was not read"
+RESTRICTED = "the change of tls-min-version locks out"
+DRIFTED = f"etcd03: {paths.BACKUP_TIMER} was changed by hand"
+STOPPED = "etcd03: systemd stops patroni.service"
+EDITED_TIMER = {paths.BACKUP_TIMER: cluster_state.path(is_ours=False)}
+
+
+@pytest.mark.parametrize(
+    ("hosts", "expected"),
+    [
+        ([], []),
+        (
+            [fresh("etcd02", **OTHER_ETCD), serving("etcd03", next_start=NEXT_START)],
+            [REPLACED, NEEDS_TLS, NOT_READ, RESTRICTED],
+        ),
+        # A static pod keeps its own settings.
+        ([serving("etcd03", next_start=NEXT_START, runtime=PODS)], []),
+        ([serving("etcd03", paths=EDITED_TIMER)], [DRIFTED]),
+        ([serving("etcd03", dependents={"patroni.service": "running"})], [STOPPED]),
+    ],
+)
+def test_restore_warns_of_what_it_replaces_stops_and_locks_out(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, hosts, expected: list[str]
+) -> None:
+    run = run_in(tmp_path, settings={"tls-min-version": "TLS1.3"})
+    warnings: list[str] = []
+    monkeypatch.setattr(run.ui, "warn", warnings.append)
+    for host in hosts:
+        run.dependents.observe(host)
+    restore_preflight.warn_of_new_settings(run, OldCluster(three(fresh, *hosts)))
+    for warning, start in zip(warnings, expected, strict=True):
+        assert warning.startswith(start)

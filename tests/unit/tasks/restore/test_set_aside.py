@@ -8,6 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from etcdops.errors import HostsFailed, OpsError, Refused, Unreachable, UsageError
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.restore import host_steps, late_rescue, set_aside
@@ -46,12 +48,20 @@ def run_with(*listings: str | OpsError) -> Run:
 
 @pytest.fixture
 def steps(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, ...]]:
-    """The host and arguments of each call of restore.sh."""
+    """The host and arguments of each call of restore.sh.
+
+    The data named "unsaved" has no rescue backup, and the store is full.
+    """
     calls = []
     monkeypatch.setattr(
         host_steps, "step", lambda host, *argv: calls.append((host.name, *argv))
     )
-    monkeypatch.setattr(late_rescue, "store_unsaved", Mock())
+    view = View(restore=RestoreState(unsaved=("unsaved",)))
+    monkeypatch.setattr(
+        late_rescue, "query_members", lambda run, **_: dict.fromkeys(run.names, view)
+    )
+    full = OpsError("the store is full")
+    monkeypatch.setattr(late_rescue, "open_backups", Mock(side_effect=full))
     return calls
 
 
@@ -71,10 +81,16 @@ def test_drop_deletes_only_the_exact_name(steps, listings, hosts, error) -> None
 
 
 def test_drop_keeps_data_whose_rescue_backup_cannot_be_stored(steps) -> None:
-    late_rescue.store_unsaved.side_effect = OpsError("the store is full")
+    run = run_with("", "4 1 old\n4 1 unsaved", "")
     with pytest.raises(OpsError, match="full"):
-        set_aside.drop(run_with("4 1 old", "", ""), "old")
-    assert steps == []
+        set_aside.drop(run, "unsaved")
+    set_aside.drop(run, "old")
+    assert steps == [("etcd02", "drop", "old")]
+
+
+def test_drop_names_the_data_that_no_host_has() -> None:
+    with pytest.raises(UsageError, match="no host has old data named typo"):
+        set_aside.drop(run_with("", "4 1 old", ""), "typo")
 
 
 def test_drop_requires_confirmation(steps) -> None:

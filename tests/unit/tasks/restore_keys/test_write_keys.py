@@ -52,11 +52,12 @@ def test_compare_selects_neither_unchanged_nor_leased_keys() -> None:
         key("d", "new", lease=1),
         key("e", "new", 9),
         key("h", "new"),
+        key("z"),
     ]
     missing = [key("f", revision=0), key("g", revision=0)]
     changed = [key("e", revision=9)]
     differences = write_keys.compare(old, current)
-    assert differences == KeyDifferences(missing, changed, same=2, leased=4, newer=1)
+    assert differences == KeyDifferences(missing, changed, same=2, leased=4, newer=2)
     assert differences.wanted(overwrite=False) == missing
     assert differences.wanted(overwrite=True) == missing + changed
 
