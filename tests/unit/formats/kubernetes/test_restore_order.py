@@ -717,7 +717,7 @@ def test_terminating_object_is_an_error_unless_it_is_routine() -> None:
         kubernetes_registry.relations(routine).objects.values(), "backup"
     )
     dying = kubernetes_registry.relations([made_up("secrets/a/key", dying=True)])
-    with pytest.raises(OpsError):
+    with pytest.raises(OpsError, match="a/key was not restored"):
         write_objects.require_none_terminating(dying.objects.values(), "backup")
 
 
