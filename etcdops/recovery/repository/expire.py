@@ -10,7 +10,7 @@ from operator import attrgetter
 
 from etcdops.config.settings import Config, KeepSection
 from etcdops.output import count
-from etcdops.recovery.plan.coverage import NO_DAMAGE
+from etcdops.recovery.plan.coverage import disputes_in
 from etcdops.recovery.plan.high_water_mark import HighWaterMark
 from etcdops.recovery.plan.planner import PlanRefused, plan
 from etcdops.recovery.repository.last_seen import (
@@ -51,7 +51,9 @@ def effective_retention(
     if health.shortfall:
         return Retention(blocker=health.shortfall.text)
     catalog = health.catalog
-    if not is_explicit and catalog.own_backups and catalog.own_backups[0].disputed:
+    # `restore latest` cannot use a rescue backup in place of a disputed one.
+    bases = [backup for backup in catalog.own_backups if backup.purpose == "backup"]
+    if not is_explicit and bases and bases[0].disputed:
         return Retention(
             blocker="no majority of members agreed on the data in the newest backup;"
             " `inv check-data`"
@@ -96,14 +98,16 @@ def retention_of_one(
         return Retention(kept)
     if health.shortfall:
         return Retention(blocker=health.shortfall.text)
+    disputes = disputes_in(catalog.own_backups)
+    unusable = health.damage | disputes
     try:
-        for damage in (NO_DAMAGE, health.damage):
+        for damage in (disputes, unusable):
             kept |= needed_backups(catalog, damage, _wal_window(longest, now), now)
             if backup.name in kept:
                 return Retention(kept)
     except PlanRefused as refusal:
         return Retention(blocker=refusal.message)
-    successors = latest_backups(plan(catalog, Latest(), health.damage))
+    successors = latest_backups(plan(catalog, Latest(), unusable))
     return Retention(kept, [backup], successors=successors)
 
 

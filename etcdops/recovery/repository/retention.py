@@ -13,8 +13,8 @@ from itertools import takewhile
 from etcdops.config.settings import KeepSection
 from etcdops.formats.etcd.releases import minor
 from etcdops.recovery.plan.catalog import Catalog
-from etcdops.recovery.plan.coverage import Coverage, Damage
-from etcdops.recovery.plan.planner import Plan, PlanRefused, plan
+from etcdops.recovery.plan.coverage import Coverage, Damage, disputes_in
+from etcdops.recovery.plan.planner import Plan, PlanRefused, plan, plan_or_none
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.archive.file_names import (
     STOP,
@@ -71,8 +71,9 @@ def plan_retention(
         return Retention()
     if unreadable := [*catalog.listing.unreadable.values(), *damage.reasons]:
         return Retention(blocker=unreadable[0])
+    disputes = disputes_in(catalog.own_backups)
     try:
-        latest = plan(catalog, Latest())
+        latest = plan_or_none(catalog, Latest(), disputes) or plan(catalog, Latest())
     except PlanRefused as refusal:
         return Retention(blocker=refusal.message if catalog.history.has_data else "")
     backups = [backup for timeline in catalog.followed for backup in timeline.bases]
@@ -140,12 +141,14 @@ def _needed_bases(wal: WalRange, since: datetime | None) -> Iterator[Manifest]:
     """Yield the base backups that are needed to replay ``wal`` from ``since`` on.
 
     These are the last base before ``since`` (or else the first base), and later bases
-    that are far enough apart in time or WAL size.
+    that are far enough apart in time or WAL size. A disputed backup counts only if the
+    range has no other.
     """
     if not wal.bases or (since and wal.end.time < since):
         return
-    earlier = sum(since is not None and base.taken <= since for base in wal.bases)
-    last, *later = wal.bases[max(earlier - 1, 0) :]
+    bases = [base for base in wal.bases if not base.disputed] or wal.bases
+    earlier = sum(since is not None and base.taken <= since for base in bases)
+    last, *later = bases[max(earlier - 1, 0) :]
     yield last
     for base in later:
         size = wal.size_until(base) - wal.size_until(last)

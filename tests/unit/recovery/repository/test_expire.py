@@ -221,6 +221,35 @@ def test_nothing_expires_while_the_newest_backup_is_disputed(
     assert [*result.expired_backups] == ([] if is_blocked else backups[:2])
 
 
+def dispute(backup: Manifest) -> Manifest:
+    return backup.model_copy(update={"disputed": True})
+
+
+def test_rescue_backup_does_not_end_a_dispute(tmp_path: Path) -> None:
+    store = health([], [OLD, dispute(MIDDLE), base(9, 1, purpose="rescue")])
+    assert "no majority" in retention(tmp_path, store).blocker
+
+
+def test_explicit_keep_spares_the_backup_that_replaces_a_disputed_one(tmp_path) -> None:
+    store = health(SEGMENTS[1:], [OLD, MIDDLE, dispute(NEW)])
+    settings = config(tmp_path, continuous={"keep": "1h"})
+    result = expire.effective_retention(settings, store, LAST, is_explicit=True)
+    assert (result.expired_backups, result.expired_segments) == ([OLD], [])
+    assert result.successors == [MIDDLE]
+
+
+def test_recovery_window_does_not_start_from_a_disputed_backup(tmp_path: Path) -> None:
+    store = health(SEGMENTS, [OLD, dispute(MIDDLE), NEW])
+    result = retention(tmp_path, store, continuous={"keep": "2h"})
+    assert (result.expired_backups, result.expired_segments) == ([dispute(MIDDLE)], [])
+
+
+def test_wal_is_kept_for_a_disputed_backup_if_it_has_no_other(tmp_path: Path) -> None:
+    store = health(SEGMENTS[:2], [dispute(OLD), base(12, 0)])
+    result = retention(tmp_path, store, continuous={"keep": "2h"})
+    assert (result.expired_backups, result.expired_segments) == ([], [])
+
+
 # Deleting one backup
 
 FOR_LATEST = "restore latest needs it"
@@ -282,6 +311,19 @@ def test_single_backup_is_kept_while_the_store_is_incomplete(
     result = expire.retention_of_one(config(tmp_path), store, MIDDLE)
     assert result.blocker.startswith(blocker)
     assert not result.expired_backups
+
+
+@pytest.mark.parametrize("revision", [5, 9])
+def test_last_undisputed_backup_is_kept(tmp_path: Path, revision: int) -> None:
+    store = health([], [MIDDLE, dispute(base(revision, 1))])
+    assert not expire.retention_of_one(config(tmp_path), store, MIDDLE).expired_backups
+
+
+def test_disputed_backup_is_deleted_if_another_has_its_revision(tmp_path: Path) -> None:
+    disputed = dispute(base(5, 1))
+    store = health([], [MIDDLE, disputed])
+    result = expire.retention_of_one(config(tmp_path), store, disputed)
+    assert (result.expired_backups, result.successors) == ([disputed], [MIDDLE])
 
 
 @pytest.mark.parametrize(("backup", "expired"), [(MIDDLE, []), (OLD, [OLD])])
