@@ -119,7 +119,9 @@ def test_changed_key_in_the_users_file_is_rejected(
         ("ed25519", "-h -n 127.0.0.1", "@cert-authority other CA", False),
         ("ed25519", "-h -n 127.0.0.1", "@cert-authority * OWN", False),
         ("ed25519", "-h -n 127.0.0.1", "@cert-authority * CA\n@revoked * CA", False),
+        ("ed25519", "-h -n 127.0.0.1", "@cert-authority * CA\n@revoked * CA\n* OWN", False),
         ("ed25519", "-h -n 127.0.0.1", "@cert-authority * CA\n@revoked * OWN", False),
+        ("ed25519", "-h -n 127.0.0.1", "other ssh-ed25519 AAAA…\n* OWN", True),
     ],
 )  # fmt: skip
 def test_host_certificate_is_accepted_as_by_ssh(

@@ -7,7 +7,6 @@ skipped, so that one of them does not invalidate the whole file.
 """
 
 import base64
-import binascii
 import errno
 import fcntl
 import hashlib
@@ -107,7 +106,7 @@ def parse(text: str, path: Path) -> list[KnownHost]:
     for number, line in enumerate(text.splitlines(), 1):
         if match := LINE.fullmatch(line):
             marker, names, kind, encoded = match.groups()
-            with suppress(binascii.Error):
+            with suppress(ValueError):
                 key = HostKey(kind, base64.b64decode(encoded, validate=True))
                 entries.append(KnownHost(path, number, marker, names.split(","), key))
     return entries
@@ -209,14 +208,26 @@ class KnownHosts:
         ]
 
     def _is_certified(self, name: str, key: HostKey, certificate: bytes) -> bool:
-        """Return whether a trusted CA has signed the key, and neither is revoked."""
+        """Return whether a trusted CA has signed the key, and the key is not revoked.
+
+        Raise ``LoginFailed`` if the CA is revoked, even if the key itself is known.
+        """
         if not certificate:
             return False
         authority = authority_for(certificate, _strip_port(name), time.time())
         entries = self._for_any_port(name)
-        revoked = {entry.key.blob for entry in entries if entry.revoked}
+        revoked = {entry.key.blob: entry for entry in entries if entry.revoked}
+        if authority in revoked:
+            raise LoginFailed(
+                f"the CA that certified the host key of {name} is revoked"
+                f" ({revoked[authority]})",
+                hint=(
+                    "another machine may be impersonating this host; otherwise, give"
+                    " the host a certificate from a trusted CA"
+                ),
+            )
         trusted = {entry.key.blob for entry in entries if entry.is_authority}
-        return authority in trusted - revoked and key.blob not in revoked
+        return authority in trusted and key.blob not in revoked
 
     def _is_known(self, name: str, key: HostKey) -> bool:
         """Return True if the key is known, and False if the host is new.

@@ -303,6 +303,13 @@ CERTIFIED = {
     "expired": (TRUSTED, "host2", -3600, False),
     "expired, but the key is known": (TRUSTED + "\nhost2 {own}", "host2", -3600, True),
     "revoked CA": (TRUSTED + "\n@revoked * {ca}", "host2", 3600, False),
+    "revoked CA, but the key is known": (
+        "@revoked * {ca}\nhost2 {own}",
+        "host2",
+        3600,
+        False,
+    ),
+    "non-ASCII key": ("host1 ssh-ed25519 AAAA…\n" + TRUSTED, "host2", 3600, True),
     "revoked key": (TRUSTED + "\n@revoked * {own}", "host2", 3600, False),
     "different revoked key": (TRUSTED + "\n@revoked * {other}", "host2", 3600, True),
 }
@@ -329,6 +336,9 @@ def test_strict_mode_accepts_a_valid_certificate_from_a_trusted_ca(
     else:
         with pytest.raises(LoginFailed):
             known.check("[HOST2]:2222", key, certificate)
+    if case.startswith("revoked"):
+        with pytest.raises(LoginFailed, match="is revoked"):
+            KnownHosts(file, accept_new=True).check("[host2]:2222", key, certificate)
 
 
 @pytest.mark.parametrize(
