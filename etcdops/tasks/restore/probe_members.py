@@ -36,9 +36,15 @@ wait
 
 
 class Probed(NamedTuple):
-    """The members that responded to the query, and the shielded ones."""
+    """The members by their reaction to a query.
+
+    Attributes:
+        silent: The members that did not respond, although their peer port is open.
+        shielded: The silent members whose client port is closed.
+    """
 
     responding: list[ClusterMember]
+    silent: list[ClusterMember]
     shielded: list[ClusterMember]
 
 
@@ -47,7 +53,7 @@ def probe_members(
 ) -> Probed:
     """Send ``query`` to ``members`` from each host, and combine the results."""
     if not members:
-        return Probed([], [])
+        return Probed([], [], [])
     targets = [
         f"{endpoint.host} {endpoint.host} {endpoint.port}"
         for member in members
@@ -77,14 +83,13 @@ def probe_members(
         return not open_ports.isdisjoint(map(HostPort.of, urls))
 
     responding = [member for member in members if client_urls(member) in responded]
-    shielded = [
+    silent = [
         member
         for member in members
-        if member not in responding
-        and is_open(member.peer_urls)
-        and not is_open(member.client_urls)
+        if member not in responding and is_open(member.peer_urls)
     ]
-    return Probed(responding, shielded)
+    shielded = [member for member in silent if not is_open(member.client_urls)]
+    return Probed(responding, silent, shielded)
 
 
 def client_urls(member: ClusterMember) -> str:

@@ -220,7 +220,7 @@ def running_members_not_in_config(run: Run, facts: Facts, query: str) -> list[Re
     it: any running member responds to "status", whereas "health" requires a quorum.
     """
     unlisted = preflight.member_list.members_not_in_config(run.config, facts)
-    running, shielded = probe_members(run, facts, unlisted.values(), query)
+    running, _, shielded = probe_members(run, facts, unlisted.values(), query)
     if query == "status":
         running += _at_other_addresses(run.config, shielded)
     return [
@@ -264,7 +264,7 @@ def serving_without_ssh(run: Run, facts: HostResults[HostFacts]) -> list[Refused
     ]
     unlisted = preflight.member_list.members_not_in_config(config, facts).values()
     members = [*lost, *_at_other_addresses(config, unlisted)]
-    serving, shielded = probe_members(run, facts, members, "health")
+    serving, silent, _ = probe_members(run, facts, members, "health")
     refusals = [
         Refused(
             "SSH fails, but its etcd still has a quorum and serves at"
@@ -277,11 +277,14 @@ def serving_without_ssh(run: Run, facts: HostResults[HostFacts]) -> list[Refused
         if member in lost
     ]
     size = preflight.member_list.expected_member_count(config, facts)
-    if len(shielded) >= quorum(max(size, len(facts) + len(shielded))):
+    # The query also fails if a firewall blocks it or our certificate is rejected. It
+    # shows a lost quorum only if the member responds to one that needs none.
+    unknown = probe_members(run, facts, silent, "status").silent
+    if len(unknown) >= quorum(max(size, len(facts) + len(unknown))):
         refusals += [
             Refused(
                 "its etcd is still running, and enough members are running to form a"
-                " quorum; a firewall prevents querying them",
+                " quorum; they cannot be queried",
                 host=member.name,
                 hint=(
                     "make sure that it is in config.yaml and restore SSH access, or"
@@ -289,6 +292,6 @@ def serving_without_ssh(run: Run, facts: HostResults[HostFacts]) -> list[Refused
                 ),
                 kind="lost-member-serves",
             )
-            for member in shielded
+            for member in unknown
         ]
     return refusals

@@ -394,6 +394,11 @@ def test_hosts_without_ssh_are_not_abandoned_while_they_serve(project, hosts, tl
         for flag in ("--dry-run", "--yes"):
             ours.inv("recover", flag).failed(3)
             assert ours.refusal_kinds() == {"lost-member-serves": [*blocked]}
+        if tls:  # the client port rejects a certificate from the peer CA
+            hosts.sh("etcd03", f"ln -f {paths.PEER} {paths.CLIENT}")
+            hosts.sh("etcd03", f"ln -f {paths.PEER_KEY} {paths.CLIENT_KEY}")
+            ours.inv("recover", "--yes").failed(3)
+            assert ours.refusal_kinds() == {"lost-member-serves": [*blocked]}
         for name in blocked:
             hosts.firewall(name, 'iif != "lo" tcp dport { 22, 2379 } drop')
         ours.inv("recover", "--yes").failed(3)

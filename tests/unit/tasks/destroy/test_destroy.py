@@ -369,7 +369,7 @@ def test_running_member_missing_from_config_is_refused(
     monkeypatch.setattr(
         restore_preflight,
         "probe_members",
-        lambda run, facts, members, query: ([*members] * (query == "status"), []),
+        lambda run, facts, members, query: ([*members] * (query == "status"), [], []),
     )
     with pytest.raises(Refused) as refused:
         destroy(cluster.run, delete_data=True)

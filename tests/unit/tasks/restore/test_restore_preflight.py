@@ -433,23 +433,27 @@ def test_former_member_at_the_address_of_a_current_one_is_not_running(
 
 @pytest.mark.parametrize("is_in_config", [True, False])
 @pytest.mark.parametrize(
-    ("running", "ports", "refused"),
+    ("running", "ports", "responding", "refused"),
     [
-        (["etcd01", "etcd02"], ["peer_port"], ["etcd01", "etcd02"]),
-        (["etcd02"], ["peer_port"], []),
-        # These can be queried, and have not reported a quorum.
-        (["etcd01", "etcd02"], ["client_port", "peer_port"], []),
+        (["etcd01", "etcd02"], ["peer_port"], [], ["etcd01", "etcd02"]),
+        (["etcd02"], ["peer_port"], [], []),
+        # These reject the query, as they would for an expired certificate.
+        (["etcd01", "etcd02"], ["client_port", "peer_port"], [], ["etcd01", "etcd02"]),
+        (["etcd02"], ["client_port", "peer_port"], [], []),
+        # One can be queried, and has not reported a quorum.
+        (["etcd01", "etcd02"], ["client_port", "peer_port"], ["etcd02"], []),
     ],
 )
-def test_quorum_behind_a_blocked_client_port_is_refused(
-    tmp_path: Path, running, ports, refused, is_in_config: bool
+def test_quorum_that_cannot_be_queried_is_refused(
+    tmp_path: Path, running, ports, responding, refused, is_in_config: bool
 ) -> None:
     open_ports = [
         (cluster_state.address(name), getattr(cluster_state.layout(name), port))
         for name in running
         for port in ports
     ]
-    run = run_in(tmp_path, open_ports=open_ports)
+    answers = [f"etcd03 {cluster_state.client_url(name)} status" for name in responding]
+    run = run_in(tmp_path, answers, open_ports)
     facts = HostResults({"etcd03": serving("etcd03")})
     if is_in_config:
         facts = HostResults({"etcd01": AWAY, "etcd02": AWAY, **facts})
@@ -459,7 +463,8 @@ def test_quorum_behind_a_blocked_client_port_is_refused(
     assert [refusal.host for refusal in refusals] == refused
     # A restore is refused even for a single member that would keep running.
     unlisted = restore_preflight.running_members_not_in_config(run, facts, "status")
-    assert len(unlisted) == len(running) * (ports == ["peer_port"] and not is_in_config)
+    found = running if ports == ["peer_port"] else responding
+    assert len(unlisted) == (0 if is_in_config else len(found))
 
 
 @pytest.mark.parametrize(
