@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from etcdops.errors import DamagedData, Refused
+from etcdops.formats.etcd_files.wal import Position
 from etcdops.recovery.data_dir import comparison, rebuild
 from etcdops.recovery.data_dir.rebuild import RebuildResult
 from etcdops.recovery.data_dir.source import DataDirSource
@@ -30,6 +31,7 @@ from tests.unit.recovery.data_dir.synthetic import (
     NOOP,
     PADDING,
     commit,
+    delete,
     encode,
     entry,
     grant,
@@ -39,6 +41,8 @@ from tests.unit.recovery.data_dir.synthetic import (
     scan,
     write_snapshot,
 )
+
+pytestmark = pytest.mark.usefixtures("no_system_tmp")
 
 A, B, C = put(b"a"), put(b"b"), put(b"c")
 BASE, RAW, GUESS = "base.db", "raw.db", "guess.db"
@@ -141,6 +145,29 @@ def test_most_trustworthy_start_is_used(scenario, worse, better, revision) -> No
     assert found.findings == ()
 
 
+def test_start_with_hidden_keys_is_used_last(scenario) -> None:
+    previous = replace(scenario.start(PREVIOUS, b"ab"), hidden_keys=(b"old",))
+    latest = scenario.start(LATEST, b"abc")
+    found = scenario.rebuild(previous, latest)
+    assert (found.start, found.doubts) == (latest, [])
+
+
+@pytest.mark.parametrize(
+    ("terms", "own_term", "expected"),
+    [
+        pytest.param({2: 1, 4: 3, 6: 4}, 2, 4, id="term of the last replayed entry"),
+        pytest.param({2: 1}, 5, 5, id="database is ahead of the WAL"),
+    ],
+)
+def test_position_has_the_highest_term_that_the_result_includes(
+    scenario, terms, own_term, expected
+) -> None:
+    found = scenario.rebuild(scenario.start(BASE, b"a"))
+    start = scenario.start(LATEST, b"a", meta=[(b"term", own_term.to_bytes(8))])
+    wal = replace(scenario.wal, terms=terms)
+    assert replace(found, start=start).position(wal) == Position(expected, 3)
+
+
 def test_start_that_reaches_further_is_preferred(scenario) -> None:
     scenario.wal = scan(scenario.work, [A, GAP, C])
     starts = scenario.start(BASE, b"a"), scenario.start(LATEST, b"ab")
@@ -174,6 +201,7 @@ def test_latest_commit_is_not_compared_with_itself(scenario) -> None:
     [
         pytest.param([A, B, C], b"abc", 3, True, id="last write found"),
         pytest.param([A, B, C], b"ab", 2, True, id="later writes replayed"),
+        pytest.param([A, B, delete(b"x")], b"ab", 3, True, id="no later effect"),
         pytest.param([NOOP], b"ab", 1, True, id="idle since a restore"),
         pytest.param([A, B, A, B], b"abab", 4, True, id="puts repeat"),
         pytest.param([A, B, A, B], b"abab", 2, False, id="puts applied twice"),

@@ -29,6 +29,7 @@ from tests.unit.recovery.data_dir.starts import start_at
 NEW = start_at(LATEST, revision=5, entry=8)
 OLD = start_at(PREVIOUS, revision=4, entry=7)
 BASE = start_at("base.db", revision=2, entry=3)
+HIDING_NEW, HIDING_OLD = (replace(start, hidden_keys=(b"k",)) for start in (NEW, OLD))
 SAVED: Any = SimpleNamespace(info=NEW.snapshot.info)
 REPRODUCED = RecordComparison(equal=4, last_equal=5)
 
@@ -83,6 +84,13 @@ def test_a_full_disk_is_not_blamed_on_the_data(monkeypatch) -> None:
         (result(OLD), result(NEW), OLD, "most likely to damage the latest"),
         (result(OLD, findings=("x",)), result(NEW), NEW, "matches the WAL better"),
         (result(OLD), result(NEW, findings=("x",)), OLD, "matches the WAL better"),
+        (result(OLD, findings=("x",)), result(HIDING_NEW), OLD, "lost its oldest keys"),
+        (
+            result(HIDING_OLD, findings=("x",)),
+            result(HIDING_NEW),
+            HIDING_NEW,
+            "matches the WAL better",
+        ),
         (
             result(OLD, comparison=RecordComparison(equal=99, different=11)),
             result(NEW),

@@ -10,6 +10,7 @@ import pytest
 
 from etcdops.errors import Refused
 from etcdops.formats.etcd.releases import BUMP, LATEST_PATCHES
+from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.bbolt_writer import PAGE_SIZE
 from etcdops.formats.etcd_files.wal import WalBeginning
 from etcdops.recovery.data_dir import start_points
@@ -53,6 +54,9 @@ RESTORED = WalBeginning(has_first_entry=True)
 ROTATED = WalBeginning()
 LARGE = b"large " * 2000
 INVALID = record(2, b"a")[0], b"garbage"
+OLD_KEYS = tuple(b"/old/%02d" % number for number in range(20))
+# Two of these records fit in a leaf, so they need a branch page.
+OLD_RECORDS = [record(n, b"x" * 1500, key) for n, key in enumerate(OLD_KEYS, 2)]
 
 
 class Member:
@@ -211,6 +215,7 @@ def test_commit_needs_its_meta_page(member, pages, expected) -> None:
         overwrite(database, page)
     assert names(member.find(member.wal([A]))) == expected
     assert bool(member.warnings) == (not expected)
+    assert all("meta pages are damaged" in warning for warning in member.warnings)
 
 
 @pytest.mark.parametrize(("is_forced", "expected"), [(False, []), (True, [LATEST])])
@@ -370,6 +375,8 @@ def test_base_beyond_the_wal_is_not_always_newer(member, requests, values, index
         member.add_database(history(values), entry=index)
     refusal = member.find(member.wal(requests), member.base(b"ab", 9)).refusal
     assert f"does not continue from {BASE}" in refusal.message
+    assert not refusal.message.endswith("; ")
+    assert "would lose writes" in refusal.hint
     assert ("up to revision" in refusal.message) == (values == b"abc")
 
 
@@ -389,6 +396,15 @@ def test_truncated_database_is_reported_as_such(member, pages, why) -> None:
     os.truncate(member.add_database(history(b"a"), entry=1), pages * PAGE_SIZE)
     assert not member.find(member.wal([A])).usable
     assert member.warnings and all(why in warning for warning in member.warnings)
+
+
+def test_damaged_database_of_the_right_size_is_not_reported_as_truncated(member):
+    database = member.add_database([], entry=0)
+    with Database(database) as db:
+        size = db.meta.size
+    os.truncate(database, size)
+    assert not member.find(member.wal([A])).usable
+    assert member.warnings and all("recreated" in text for text in member.warnings)
 
 
 def test_previous_commit_is_not_missed_if_the_latest_is_usable(member) -> None:
@@ -411,6 +427,29 @@ def test_base_without_a_checksum_is_checked_for_damage(member, records, is_raw, 
     base = replace(base, info=replace(base.info, raw=is_raw))
     (start,) = member.find(member.wal([GAP, B]), base).usable
     assert doubt in start.doubt and bool(start.doubt) == bool(doubt)
+
+
+def test_each_commit_has_its_own_hidden_keys(member, monkeypatch) -> None:
+    # These commits record no compaction, so a late first revision would be a gap.
+    monkeypatch.setattr(start_points.commits, "require_readable", lambda *_: None)
+    member.database = member.work / "db"
+    write_commits(member.database, (OLD_RECORDS, 1), ([record(200, b"a")], 1))
+    found = member.find(member.wal([NOOP]))
+    assert [start.hidden_keys for start in found.usable] == [(), OLD_KEYS]
+
+
+@pytest.mark.parametrize(("is_raw", "hidden"), [(True, OLD_KEYS), (False, ())])
+def test_base_without_a_checksum_is_checked_for_hidden_keys(member, is_raw, hidden):
+    base = write_snapshot(
+        member.work / BASE, [record(200, b"b")], entry=2, leaked=OLD_RECORDS
+    )
+    base = replace(base, info=replace(base.info, raw=is_raw))
+    (start,) = member.find(member.wal([GAP, B]), base).usable
+    assert start.hidden_keys == hidden
+
+
+def test_term_is_0_if_the_database_does_not_record_it(member) -> None:
+    assert StartPoint(member.base(b"a", 1, version="3.4.0")).term == 0
 
 
 def test_term_is_read_from_the_database(member) -> None:

@@ -8,6 +8,7 @@ import pytest
 
 from etcdops.errors import OpsError
 from etcdops.formats.etcd_files import wal
+from etcdops.formats.etcd_files.canary_writes import PREFIX
 from etcdops.formats.etcd_files.protobuf import message, read_fields
 from etcdops.formats.etcd_files.wal_entries import HEADER, WalEntry
 from etcdops.recovery.data_dir import wal_scan
@@ -22,6 +23,7 @@ from tests.unit.recovery.data_dir.synthetic import (
     compact,
     encode,
     entry,
+    put,
     scan,
 )
 
@@ -268,3 +270,25 @@ def test_file_that_is_shorter_than_its_repaired_original_is_truncated(tmp_path: 
     original = encode(entry(1), entry(2)) + PADDING
     (tmp_path / f"{0:016x}-{0:016x}.wal.broken").write_bytes(original)
     assert read(tmp_path, encode(entry(1))).tail_problem
+
+
+WRITE = put(b"a")
+CANARY = put(b"a", PREFIX.encode() + b"0" * 16, lease=7)
+
+
+@pytest.mark.parametrize(
+    ("requests", "last_write", "last_real", "from_canary"),
+    [
+        pytest.param([WRITE, WRITE, compact(2)], 2, 2, [], id="no canary"),
+        pytest.param([WRITE, WRITE, CANARY, NOOP, CANARY], 5, 2, [3, 5], id="canary"),
+        pytest.param([WRITE, CANARY, WRITE], 3, 3, [], id="write after the canary"),
+        pytest.param([WRITE, CANARY, GAP, CANARY], 4, 3, [4], id="gap may be a write"),
+    ],
+)
+def test_scan_finds_the_last_write_and_the_last_that_is_not_the_canarys(
+    tmp_path: Path, requests, last_write: int, last_real: int, from_canary: list[int]
+) -> None:
+    log = scan(tmp_path, requests)
+    assert log.last_write == wal.Position(1, last_write)
+    assert log.canary_tail.after == wal.Position(1, last_real)
+    assert log.canary_tail.entries == from_canary

@@ -1,6 +1,7 @@
 """Where a replay starts if the backup's consistent index may be wrong."""
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -74,6 +75,14 @@ def test_replay_without_a_backup_starts_at_the_first_entry() -> None:
 
 def test_index_of_a_current_release_is_trusted(tmp_path: Path) -> None:
     assert candidates(tmp_path, "3.6.16", [put(b"x"), alarm(DISARM)]) == [11]
+
+
+@pytest.mark.parametrize("release", ["3.4.23", "3.5.0", "3.6.16"])
+def test_replayed_snapshot_continues_after_its_last_replayed_entry(
+    tmp_path: Path, release: str
+) -> None:
+    base = replace(write_snapshot(tmp_path / "a.db", PUT, entry=INDEX), last_entry=25)
+    assert first_entries(ReplayInput(base, release, lambda first: iter(()))) == [26]
 
 
 # The entry at the index, the backup's history, and the candidates.

@@ -177,6 +177,20 @@ def test_divergences_that_cancel_out_are_found(per_hash):
     assert outcome(swapped, witnesses, strides=True)[0] == expected
 
 
+@pytest.mark.parametrize("trusts", [False, True], ids=["stops", "trusted"])
+@pytest.mark.parametrize("puts", [0, PER_HASH], ids=["at the start", "after a hash"])
+def test_mismatch_at_the_last_verified_revision_ends_the_second_attempt(puts, trusts):
+    """While no key changes, the wrong witness is inside a stride in both attempts."""
+    requests = [PUT] * puts + [LEASE] * PER_HASH + [PUT] * PER_HASH
+    witnesses = falsified(observe(requests), puts + 2, "auth")
+    result, _ = outcome(requests, witnesses, strides=True, trusts=trusts)
+    if trusts:
+        position, result = result
+        assert position == (puts + PER_HASH + 1, len(requests) + 1)
+    assert "auth revision is 1, expected 2" in result
+    assert f"the last matching point is revision {puts + 1} " in result
+
+
 def test_stride_with_failed_writes_is_repeated_if_its_hash_is_unavailable():
     requests = [PUT, NO_OP] * 6
     witnesses = observe(requests)

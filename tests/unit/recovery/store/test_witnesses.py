@@ -298,3 +298,35 @@ def test_verdict_is_unqualified_only_if_the_target_is_verified(
 
 def test_verdict_looks_up_a_missing_time():
     assert expecting().verdict(1, {1: NOW}.get).endswith(str(Witness(NOW, 1)))
+
+
+def collected(*witnesses: Witness) -> Witnesses:
+    collection = Witnesses(Witness(None, 1))
+    collection.add(witnesses)
+    return collection
+
+
+@pytest.mark.parametrize(("limit", "revision"), [(3, None), (5, 3), (6, 5)])
+def test_last_hash_below_a_limit_excludes_the_limit(limit, revision) -> None:
+    found = collected(look(3, 0, hash=1), look(5, 0, hash=1)).last_hash_below(limit)
+    assert (found and found.revision) == revision
+
+
+def test_hashes_are_comparable_only_inside_the_interval_and_at_its_compaction():
+    witnesses = collected(
+        *(look(revision, 0, hash=1, compacted=2) for revision in (3, 4, 6, 7)),
+        look(5, 0, hash=1, compacted=3),
+    )
+    assert witnesses.hashed_between(3, 7, compacted=2) == [4, 6]
+
+
+@pytest.mark.parametrize(
+    ("samples", "revision"),
+    [
+        pytest.param([look(5, 3)], None, id="other entry"),
+        pytest.param([look(5, 4), look(6, 4)], 6, id="highest sample"),
+        pytest.param([look(6, 4), look(5, 4, is_exact=True)], 5, id="exact sample"),
+    ],
+)
+def test_revision_at_an_entry_is_the_most_reliable_one(samples, revision) -> None:
+    assert collected(*samples).revision_at(4) == revision

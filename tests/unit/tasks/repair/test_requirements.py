@@ -12,7 +12,7 @@ from etcdops.formats.etcd_files.stored_data import StoredData
 from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.host_results import HostResults
 from etcdops.output import MIB
-from etcdops.tasks.monitoring.expiry import CA_HINT
+from etcdops.tasks.monitoring.expiry import CA_HINT, EXTERNAL_CA_HINT
 from etcdops.tasks.repair.cluster_state import ClusterState, RestoreSource
 from etcdops.tasks.repair.plan import plan_repair
 from tests.support.builders.cluster_state import (
@@ -27,6 +27,7 @@ OK = view("etcd01")
 WAITING = view("etcd01", healthy=False, members=None)
 STOPPED = silent()
 EMPTY = silent(lost_data=True)
+NEW = silent(is_new=True)
 DAMAGED = silent(failure="invalid database")
 AWAY = Unreachable("no answer")
 PLENTY = 1 << 40
@@ -104,6 +105,16 @@ SPACE: dict[str, tuple[tuple[View, ...], dict[str, StoredData], dict[str, int]]]
         {"etcd01": 316},
     ),
     "restore": ((EMPTY, EMPTY, EMPTY), {"etcd01": disk(600)}, {"etcd01": 272}),
+    "recover with an empty host": (
+        (STOPPED, EMPTY, DAMAGED),
+        {"etcd01": disk(400, 1, 1), "etcd02": disk(400), "etcd03": disk(400)},
+        {"etcd02": 128},
+    ),
+    "recover with a new host": (
+        (STOPPED, DAMAGED, NEW),
+        {"etcd01": disk(400, 1, 1), "etcd02": disk(400), "etcd03": disk(400)},
+        {"etcd03": 128},
+    ),
 }
 
 
@@ -116,6 +127,12 @@ def test_plan_states_how_much_space_its_task_needs(case: str) -> None:
         " etcd's files"
         for name, size in missing.items()
     ]
+
+
+def test_full_disk_under_an_unmounted_data_disk_needs_no_space() -> None:
+    cluster = state(STOPPED, EMPTY, DAMAGED, stored={"etcd02": disk(0)})
+    assert "on etcd02, mount the data disk" in steps(cluster)
+    assert not [step for step in steps(cluster) if "free" in step]
 
 
 def test_quorum_is_regained_before_a_hung_disk_is_repaired() -> None:
@@ -140,3 +157,17 @@ def test_command_that_timed_out_is_not_an_ssh_error() -> None:
 def test_expired_cas_are_replaced_first(views, route, expected) -> None:
     cluster = state(*views, expired=[Reason("expired", CA_HINT)])
     assert steps(cluster, route)[: len(expected)] == expected
+
+
+@pytest.mark.parametrize(
+    ("hint", "text", "command"),
+    [
+        (CA_HINT, CA_HINT.label, "inv rotate-ca"),
+        (EXTERNAL_CA_HINT, EXTERNAL_CA_HINT, ""),
+    ],
+    ids=["own CA", "external CA"],
+)
+def test_only_an_own_ca_is_rotated_and_with_its_warning(hint, text, command) -> None:
+    cluster = state(STOPPED, STOPPED, STOPPED, expired=[Reason("expired", hint)])
+    first, *_ = plan_repair(cluster).routes[0].steps
+    assert (first.text, first.command) == (text, command)
