@@ -14,7 +14,16 @@ from unittest.mock import Mock
 import pytest
 
 from etcdops import paths
-from etcdops.errors import HostError, NoForwarding, OpsError, Refused
+from etcdops.errors import (
+    HostError,
+    HostsFailed,
+    NoForwarding,
+    OpsError,
+    Reason,
+    Refused,
+    Unreachable,
+)
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.host_results import HostResults
 from etcdops.pki import revocation
 from etcdops.pki.ca import CA, CertPair, LeafRequest
@@ -43,6 +52,7 @@ from tests.support.builders.cluster_state import (
     NAMES,
     TOKEN,
     config,
+    fresh,
     hanging,
     member,
     path,
@@ -394,6 +404,8 @@ class Hosts:
         self.log: list[object] = []
         self.on_canary = lambda: None
         self.stopped: set[str] = set()
+        self.new: set[str] = set()  # nothing has ever been deployed on these hosts
+        self.start_options: dict[str, bool] = {}
         self.files = {name: self.current(name) for name in names}
         self.loaded = dict(self.files)
         run._fleet = FakeFleet()
@@ -412,7 +424,7 @@ class Hosts:
             (host_changes, "push", self.push),
             (health_gate, "wait_healthy", lambda: "healthy"),
             (compare_data, "require_same_data", self.log.append),
-            (tls_checks, "wait_for_certificates", lambda: self.log.append("test")),
+            (tls_checks, "wait_for_certificates", self.test_certificates),
             (tls_checks, "wait_until_correct", lambda errors: [*errors("host")]),
             (tls_checks, "new_ca_errors", partial(self.test_cas, "accept")),
             (tls_checks, "old_ca_errors", partial(self.test_cas, "reject")),
@@ -431,7 +443,9 @@ class Hosts:
                 name: host(
                     self.files[name],
                     self.loaded[name],
-                    view=view(name, members=members),
+                    view=silent(is_new=True)
+                    if name in self.new
+                    else view(name, members=members),
                     **(STOPPED if name in self.stopped else {}),
                 )
                 for name in self.files
@@ -452,19 +466,25 @@ class Hosts:
         self.push(changes)
         self.log.append(f"certificates {' '.join(facts)}")
 
-    def start(self, _facts: object, verbs: dict[str, str], can_serve: bool) -> None:
+    def start(self, facts: Facts, verbs: dict[str, str], **options: bool) -> None:
+        assert facts.keys() >= verbs.keys()
+        self.start_options = options
         self.loaded |= {name: self.files[name] for name in verbs}
         self.stopped -= verbs.keys()
         self.log.append(verbs)
 
     def restart_all(
-        self, _facts: object, reasons: dict[str, str], changes: Changes
+        self, facts: Facts, reasons: dict[str, str], changes: Changes
     ) -> None:
+        assert facts.keys() >= reasons.keys()
         for name in reasons:
             assert reasons[name] in {"both CAs", "only the new CAs"}
             self.push({name: changes[name]})
             self.loaded[name] = self.files[name]
             self.log.append(f"restart {name}")
+
+    def test_certificates(self, *names: str) -> None:
+        self.log.append(" ".join(["test", *names]))
 
     def test_cas(self, outcome: str, host: str, cas: dict[str, CA]) -> list[str]:
         assert host == "host" and cas.keys() == {"ca", "peer-ca"}
@@ -530,6 +550,7 @@ def test_stopped_cluster_is_started_without_a_canary(single: Hosts) -> None:
     single.stopped = {"etcd01"}
     Rotation(single.run).steps(single.facts())[0].do()
     assert single.log == [{"etcd01": "start"}, "accept new CAs"]
+    assert single.start_options == {"can_serve": True}
 
 
 def test_stage_fails_if_a_member_did_not_load_the_cas(
@@ -551,6 +572,7 @@ def test_with_expired_cas_all_members_restart_together(hosts: Hosts) -> None:
         *(f"restart {name}" for name in NAMES),
         *("test", "reject old CAs", "healthy"),
     ]
+    assert hosts.start_options == {"can_serve": False}
     assert [step["stage"] for step in rotation.done] == ["retire"]
     assert hosts.loaded == {name: hosts.current(name) for name in NAMES}
     assert hosts.run.keystore.load_ca("ca") == COMPANY
@@ -681,3 +703,168 @@ def test_rotation_asks_before_it_drops_a_manually_added_ca(
     assert single.run.emit.call_args.args[0].keys() == {"stage", "plan"}
     host_changes.warn_of_drift.assert_called_once_with(single.run, {}, [edited])
     assert single.log == ["confirm", ClientImpact.NEW_CA, ClientImpact.RESTARTS]
+
+
+@pytest.mark.parametrize(("stage", "warns"), [("", True), ("trust", False)])
+def test_other_ca_in_the_bundle_is_reported_before_a_rotation_starts(
+    single: Hosts, stage: RolloverStage, warns: bool
+) -> None:
+    run = single.run
+    bundle = run.keystore.certificate("ca")
+    bundle.write_bytes(bundle.read_bytes() + COMPANY.certificate_pem)
+    if stage:
+        Rotation(run).files.add_new_cas(run.now())
+    run.dry_run, run.ui = True, Mock()
+    rotate_ca.rotate_ca(run)
+    assert ("stop trusting CN=company" in str(run.ui.warn.mock_calls)) is warns
+
+
+@pytest.mark.parametrize(
+    ("stage", "kinds"), [("leaves", ["would-not-start"]), ("retire", [])]
+)
+def test_settings_must_accept_new_certificates_until_the_last_stage(
+    monkeypatch: pytest.MonkeyPatch, stage: RolloverStage, kinds: list[str]
+) -> None:
+    refusal = Refused("rejects new certificates", kind="would-not-start")
+    monkeypatch.setattr(
+        rotate_ca.client_access, "unworkable_settings", lambda _: [refusal]
+    )
+    assert refusals(rotation(stage, OLD, []), three(serving)) == kinds
+
+
+EMPTY = {"data": fresh().data}
+DAMAGED = {"view": silent(lost_data=True)}
+DOWN = {"view": silent()}
+
+
+def inspected(
+    monkeypatch: pytest.MonkeyPatch,
+    stage: RolloverStage,
+    facts: Facts,
+    without: str = "",
+) -> Rotation:
+    """Return a rotation with expired CAs, after it has inspected hosts with ``facts``.
+
+    A host whose machine is "unsuitable" fails the preflight checks.
+    """
+    task = rotation(stage, ISSUED, [], ended=True)
+    run = task.run
+    run.without = without
+    run._fleet.try_all = {read_facts: facts}.get
+
+    def for_deploy(settings: object, facts: Facts) -> list[Refused]:
+        assert settings is run.config
+        return [
+            Refused("unsuitable", host=name, kind="would-not-start")
+            for name in facts
+            if facts[name].machine == "unsuitable"
+        ]
+
+    def inspect_cluster(derived: Run) -> Facts:
+        assert (derived.config, derived.without) == (run.config, None)
+        assert not task.lost
+        return usual
+
+    usual = three(serving)
+    monkeypatch.setattr(rotate_ca.preflight, "for_deploy", for_deploy)
+    monkeypatch.setattr(rotate_ca, "inspect_cluster", inspect_cluster)
+    assert task.inspect() is (facts if task.lost else usual)
+    return task
+
+
+def with_third(others: dict[str, Any], third: dict[str, Any]) -> Facts:
+    """Return three hosts in stage 2, with separate overrides for etcd03."""
+    return three(
+        lambda name: host(ISSUED, name=name, **(third if name == "etcd03" else others))
+    )
+
+
+LOST_MEMBERS = {
+    "empty": ("", {}, EMPTY, ["etcd03"]),
+    "damaged": ("", DOWN, DAMAGED, ["etcd03"]),
+    "unsuitable too": ("", {}, EMPTY | {"machine": "unsuitable"}, ["etcd03"]),
+    "only stopped": ("", DOWN, DOWN, []),
+    "no cluster": ("", EMPTY, EMPTY, []),
+    "serving with new certificates": ("leaves", {}, EMPTY, []),
+    "no quorum in the last stage": ("retire", DOWN, DAMAGED, ["etcd03"]),
+}
+
+
+@pytest.mark.parametrize(
+    ("stage", "others", "third", "lost"), LOST_MEMBERS.values(), ids=LOST_MEMBERS
+)
+def test_member_without_data_is_skipped_only_while_the_cluster_is_down(
+    monkeypatch: pytest.MonkeyPatch, stage, others, third, lost
+) -> None:
+    facts = with_third(others, third)
+    task = inspected(monkeypatch, stage, facts)
+    assert [*task.lost] == lost
+    if lost:
+        task.check(facts)
+        assert task.expired
+
+
+def test_remaining_hosts_are_checked_if_a_member_is_lost(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    with pytest.raises(Refused) as refused:
+        inspected(monkeypatch, "", with_third({"machine": "unsuitable"}, EMPTY))
+    assert [reason.host for reason in refused.value.reasons] == ["etcd01", "etcd02"]
+
+
+def test_unreachable_host_is_lost_only_if_it_is_excluded(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    facts = HostResults({**three(serving), "etcd02": Unreachable("timed out")})
+    with pytest.raises(HostsFailed) as failed:
+        inspected(monkeypatch, "", facts)
+    assert "--without=etcd02" in failed.value.hint
+    others = facts.without(["etcd02"])
+    assert inspected(monkeypatch, "", others, "etcd02").lost == ["etcd02"]
+    with pytest.raises(Refused, match="--without works only") as refused:
+        inspected(monkeypatch, "retire", others, "etcd02")
+    assert refused.value.kind == "all-hosts-needed"
+
+
+def test_plan_restarts_no_lost_member() -> None:
+    task = rotation("", OLD, [])
+    task.expired, task.lost = True, ["etcd02"]
+    files = f"{paths.CLIENT_CA}, {paths.PEER_CA}, {LEAVES}"
+    assert plan_lines(task.steps(three(serving))) == [
+        "here  replace the CAs and all certificates in pki",
+        f"etcd01  {files}{RESTART}",
+        f"etcd02  {files}",
+        f"etcd03  {files}{RESTART}",
+        "here  set the old CAs aside in pki",
+    ]
+
+
+def test_intact_members_restart_once_with_only_the_new_cas(hosts: Hosts) -> None:
+    old = dict(hosts.loaded)
+    rotation = Rotation(hosts.run, COMPANY, expired=True, lost=["etcd02"])
+    run_steps(rotation.steps(hosts.facts()))
+    assert hosts.log == [
+        {"etcd01": "restart", "etcd03": "restart"},
+        "test etcd01 etcd03",
+    ]
+    assert hosts.start_options == {"can_serve": False, "waits": True}
+    assert hosts.files == {name: hosts.current(name) for name in NAMES}
+    assert hosts.loaded == hosts.files | {"etcd02": old["etcd02"]}
+    assert hosts.loaded["etcd03"].client_ca == COMPANY.certificate_pem
+    assert hosts.run.left_to_do == [Reason("not started: etcd02", STATUS_HINT)]
+
+
+def test_resumed_replacement_does_not_wait_for_members_without_a_quorum(
+    hosts: Hosts,
+) -> None:
+    old = dict(hosts.files)
+    rotation = Rotation(hosts.run, expired=True, lost=["etcd01", "etcd03"])
+    rotation.files.add_new_cas(hosts.run.now())
+    rotation.files.issue_with_new_cas()
+    rotation.files.trust_only_new_cas()
+    hosts.new, hosts.run.ui = {"etcd03"}, Mock()
+    run_steps(rotation.steps(hosts.facts()))
+    assert "Generate new CAs" not in str(hosts.run.ui.step.mock_calls)
+    assert hosts.log == [{"etcd02": "restart"}]
+    assert hosts.start_options == {"can_serve": False, "waits": False}
+    assert [name for name in NAMES if hosts.files[name] == old[name]] == ["etcd03"]

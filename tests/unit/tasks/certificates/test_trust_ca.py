@@ -69,7 +69,7 @@ def test_ca_from_a_file_is_trusted_for_clients_only(
 
 @pytest.mark.parametrize("extensions", [[], [NOT_CA]])
 def test_file_with_a_leaf_certificate_adds_nothing(run: Run, extensions: list) -> None:
-    with pytest.raises(UsageError):
+    with pytest.raises(UsageError, match="CN=leaf is not a CA"):
         trust_file(run, A, certificate("CN=leaf", *extensions, issuer="CN=a"))
     assert trusted(run) == [[], []]
 
@@ -95,7 +95,7 @@ def test_deploy_is_suggested_only_if_a_ca_was_added(run: Run) -> None:
 
 
 def test_unknown_source_is_refused(run: Run) -> None:
-    with pytest.raises(UsageError):
+    with pytest.raises(UsageError, match="etcd09 is neither"):
         trust_ca.trust_ca(run, "etcd09")
 
 
@@ -171,3 +171,28 @@ def test_new_ca_of_a_rotation_is_not_imported(
     both = run.keystore.certificate("ca").read_text()
     trust_member(run, monkeypatch, ca_files={paths.CLIENT_CA: both})
     assert trusted(run) == [[], []]
+
+
+def test_access_of_root_is_mentioned_even_if_a_peer_ca_follows(
+    run: Run, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    clients, peers = (ca.certificate_pem for _, ca in run.keystore.cas())
+    files = {
+        paths.CLIENT_CA: (clients + to_pem([A])).decode(),
+        paths.PEER_CA: (peers + to_pem([B])).decode(),
+    }
+    trust_member(run, monkeypatch, ca_files=files)
+    assert "CN root will have full" in capsys.readouterr().err
+
+
+def test_parent_of_the_own_ca_is_imported_only_from_a_file(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = run.keystore.certificate("ca")
+    path.write_bytes(to_pem([certificate("CN=ours", IS_CA, issuer="CN=a"), A]))
+    path.with_name("ca-key.pem").unlink()
+    monkeypatch.setattr(trust_ca, "_cas_from_member", lambda *_: {"trusted": [A]})
+    trust_ca.trust_ca(run, "etcd02")
+    assert trusted(run) == [[], []]
+    trust_file(run, A)
+    assert trusted(run) == [[A], []]

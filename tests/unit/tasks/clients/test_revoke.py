@@ -1,5 +1,6 @@
 """client.revoke: what is revoked, which members restart, and when it is refused."""
 
+import hashlib
 from collections.abc import Collection, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
@@ -11,6 +12,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from etcdops import paths
 from etcdops.errors import HostError, HostsFailed, Refused, Unhealthy, UsageError
 from etcdops.pki import revocation
 from etcdops.pki.keystore import Keystore
@@ -25,12 +27,20 @@ from etcdops.remote.hosts.resources import Change, DaemonReload, File, Resource
 from etcdops.remote.hosts.restart_state import RestartState
 from etcdops.remote.runs.client_impact import ClientImpact, Revoked
 from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step
 from etcdops.tasks.clients import certificate, revoke, users_and_roles
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.clients.users_and_roles import Access
 from etcdops.tasks.deploy import deploy, phases
 from etcdops.tasks.deploy.plan import DeployPlan
-from tests.support.builders.cluster_state import NAMES, config, fresh, serving, three
+from tests.support.builders.cluster_state import (
+    NAMES,
+    config,
+    fresh,
+    path,
+    serving,
+    three,
+)
 from tests.support.builders.keystore import make_ca
 from tests.support.builders.runs import build_run
 from tests.support.fakes.task_steps import given_run, two_members
@@ -191,6 +201,8 @@ class Cluster:
     Attributes:
         accepted: The directories whose client certificates the members accept.
         log: The questions and changes, in order.
+        tested: The members whose ports were tested.
+        closing: The options with which the closing of connections was planned.
     """
 
     def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -209,6 +221,8 @@ class Cluster:
         self.no_forwarding: list[Refused] = []
         self.log: list[object] = []
         self.effects: list[object] = []
+        self.tested: Sequence[str] = ()
+        self.closing: dict[str, Any] = {}
         run.confirm = lambda question: self.log.append("confirm")
         run.announce = lambda *effects: self.effects.extend(effects)
         for module, name, fake in (
@@ -237,9 +251,11 @@ class Cluster:
         self.log.append(revocation.read(self.pki))
 
     def plan_closing(self, facts: Any, **options: Any) -> revoked_connections.Closing:
+        self.closing = options
         return revoked_connections.Closing(self.run, {})
 
     def check_members(self, find_errors: Any, *names: str) -> None:
+        self.tested = names
         member = self.run.config.members[0]
         if errors := [*find_errors(SimpleNamespace(name=member.name, member=member))]:
             raise Unhealthy(str(errors))
@@ -293,12 +309,18 @@ def test_peer_port_needs_the_crl_only_if_it_trusts_the_client_ca(
     fake: Cluster, is_shared: bool
 ) -> None:
     fake.facts = three(fake.facts.get, serving("etcd02", conf=CLIENT_CRL))
-    for path in fake.pki.glob("peer-ca*") if is_shared else ():
-        path.unlink()
+    for file in fake.pki.glob("peer-ca*") if is_shared else ():
+        file.unlink()
     revoke.revoke(fake.run, "shop")
     assert (ClientImpact.RESTARTS in fake.effects) is is_shared
     crl = (fake.pki / "revoked.crl").read_bytes()
     assert revocation.is_for_members(crl) is is_shared
+    assert fake.log[-1] == {1, 2}
+    assert fake.closing == {
+        "revokes": True,
+        "restarting": {"etcd02": "revocation list"} if is_shared else {},
+        "for_members": is_shared,
+    }
 
 
 @pytest.mark.parametrize(
@@ -422,3 +444,41 @@ def test_name_without_files_is_not_revoked(
         with pytest.raises(UsageError, match=error):
             revoke.revoke(fake.run, name)
     assert not fake.log
+
+
+@pytest.mark.parametrize(
+    ("listed", "in_use", "revokes"),
+    [([9], [], True), ([1, 2], [], False), ([9], [1, 2], False)],
+    ids=["first run", "resumed", "nothing to revoke"],
+)
+def test_host_with_the_current_crl_is_affected_only_if_the_crl_grows(
+    fake: Cluster, listed: list[int], in_use: list[int], revokes: bool
+) -> None:
+    revocation.add(fake.pki, listed, NOW, for_members=False)
+    revocation.record_serials(fake.pki / "members/etcd01", in_use)
+    digest = hashlib.sha256((fake.pki / "revoked.crl").read_bytes()).hexdigest()
+    files = {paths.SSL_DIR: path("directory"), paths.REVOKED: path(sha256=digest)}
+    fake.facts = three(fake.facts.get, serving("etcd02", conf=BOTH_CRLS, paths=files))
+    fake.run.dry_run, fake.run.record_plan = True, Mock()
+    revoke.revoke(fake.run, "shop")
+    lines = fake.run.record_plan.call_args.args[0]
+    assert (f"etcd02  {paths.REVOKED}" in lines) is revokes
+    assert fake.closing["revokes"] is revokes
+
+
+def test_stopped_member_is_not_tested(fake: Cluster) -> None:
+    fake.plan = replace(fake.plan, start={"etcd02": "start"})
+    revoke.revoke(fake.run, "shop")
+    assert fake.tested == ("etcd01", "etcd03")
+
+
+def test_open_connections_fail_the_run_after_the_revocation_is_complete(
+    fake: Cluster,
+) -> None:
+    error = revoked_connections.ConnectionsStayOpen("etcd02 was not restarted")
+    closing = Step(["etcd02  close connections"], Mock(side_effect=error))
+    fake.run.ui = Mock()
+    with pytest.raises(revoked_connections.ConnectionsStayOpen):
+        revoke._enforcement_step(fake.run, "shop", [closing], NAMES).do()
+    assert not fake.shop.exists()
+    assert "no longer has access" not in str(fake.run.ui.result.mock_calls)
