@@ -423,11 +423,14 @@ def test_prefix_delete_needs_confirmation(
 
 
 @pytest.mark.parametrize("prefix", [True, False])
-def test_dry_run_deletes_nothing(requests: list[tuple[Any, ...]], prefix: bool) -> None:
+def test_dry_run_deletes_nothing(
+    requests: list[tuple[Any, ...]], prefix: bool, capsys: Any
+) -> None:
     run = run_of(EtcdctlFleet(ended("")))
     run.dry_run = True
     key_tasks.delete(run, "/a/", prefix=prefix)
     assert [verb for verb, *_ in requests] == ["get"]
+    assert ("inv keys --prefix=/a/" in capsys.readouterr().err) is prefix
 
 
 def test_json_plan_has_the_number_of_keys_to_delete(

@@ -78,7 +78,12 @@ def test_restarted_member_must_run_the_new_release_with_all_its_settings(
     monkeypatch: pytest.MonkeyPatch, answer: View, unknown: str, problem: str
 ) -> None:
     host = SimpleNamespace(view=answer, log=replace(LOG, unknown_settings=unknown))
-    monkeypatch.setattr(rolling_upgrade, "query_member", lambda host, _: host.view)
+    # A member reports its version only in response to the status query.
+    monkeypatch.setattr(
+        rolling_upgrade,
+        "query_member",
+        lambda host, queries: host.view if "status" in queries.split() else View(),
+    )
     monkeypatch.setattr(raft_log, "read", lambda host: host.log)
     restart = Mock()
     monkeypatch.setattr(rolling_upgrade, "restart_member", restart)
