@@ -66,8 +66,10 @@ class DestroyPlan:
         has_unsaved = any(state.unsaved for state in self.old.restores.values())
         steps = [
             Step.on(here, "store a final backup", self.backup.store_running),
+            # Even if the data is kept: uninstalling unmounts data_dir, so a later run
+            # with --delete-data could no longer store it.
             Step.on(
-                ["here"] if has_unsaved and self.deletes_data else [],
+                ["here"] if has_unsaved else [],
                 late_rescue.STORE_OLD_DATA,
                 lambda: late_rescue.store_unsaved(run),
             ),

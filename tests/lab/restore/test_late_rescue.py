@@ -154,6 +154,42 @@ def test_data_that_could_not_be_stored_is_not_deleted(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("data_dir", "has_store"),
+    [("/var/lib/etcd", True), ("/var/lib/etcd-2", True), ("/var/lib/etcd-2", False)],
+    ids=["default", "data_dir", "data_dir-no-store"],
+)
+def test_unsaved_data_survives_a_destroy_in_two_runs(
+    project: NewProject, hosts: Hosts, data_dir: str, has_store: bool
+) -> None:
+    """The first run unmounts a custom data_dir, and the second deletes its contents."""
+    new = project(cluster={"data_dir": data_dir}, backup={})
+    hosts.sh("etcd03", "umount /var/lib/etcd")  # data_dir needs the mount point
+    new.inv("deploy").ok()
+    backup = new.directory / "backup.db"
+    new.inv("backup", str(backup)).ok()
+    kept.fill(new, "later")
+    everything = kept.keys(new)
+    local_rescues = new.directory / ".etcdops/rescues"
+    local_rescues.touch()
+    with new.changed("backup", **NO_STORE):
+        new.inv("restore", str(backup), "--yes").ok()
+    local_rescues.unlink()
+    hosts.each(f"test -e {data_dir}/aside-*/unsaved")
+
+    if not has_store:
+        new.config["backup"] = NO_STORE
+        new.write()
+        new.inv("stop", "--yes").ok()
+    new.inv("destroy", "--yes").ok()
+    new.inv("destroy", "--delete-data", "--yes").ok()
+    assert {*hosts.each("find /var/lib -name '*.wal'").values()} == {""}
+    directory = new.directory / "backups" if has_store else local_rescues
+    new.inv("restore", str(min(directory.glob("*-rescue.db"))), "--yes").ok()
+    assert kept.keys(new) == everything
+
+
+@pytest.mark.slow
 def test_leader_that_crashes_as_it_is_stopped_loses_no_write(
     ours: Project, hosts: Hosts
 ) -> None:

@@ -287,14 +287,12 @@ def with_old_data(*, is_saved: bool) -> HostFacts:
     return with_restore(running("etcd02"), state)
 
 
-@pytest.mark.parametrize(
-    ("is_saved", "delete_data", "is_stored"),
-    [(False, True, True), (False, False, False), (True, True, False)],
-    ids=["unsaved", "unsaved but kept", "saved"],
-)
-def test_old_data_without_a_rescue_backup_is_stored_before_its_deletion(
-    cluster: Cluster, monkeypatch, is_saved: bool, delete_data: bool, is_stored: bool
+@pytest.mark.parametrize("delete_data", [False, True])
+@pytest.mark.parametrize("is_saved", [False, True], ids=["unsaved", "saved"])
+def test_old_data_without_a_rescue_backup_is_stored_even_if_it_is_kept(
+    cluster: Cluster, monkeypatch, is_saved: bool, delete_data: bool
 ) -> None:
+    is_stored = not is_saved
     stored = []
 
     def store_unsaved(run: Run) -> None:
@@ -310,8 +308,9 @@ def test_old_data_without_a_rescue_backup_is_stored_before_its_deletion(
     assert cluster.remains["etcd02"].data == (() if delete_data else (ASIDE,))
 
 
+@pytest.mark.parametrize("delete_data", [False, True])
 def test_old_data_that_cannot_be_stored_prevents_any_removal(
-    cluster: Cluster, monkeypatch
+    cluster: Cluster, monkeypatch, delete_data: bool
 ) -> None:
     def store_unsaved(run: Run) -> None:
         raise OpsError("the store is full")
@@ -319,7 +318,7 @@ def test_old_data_that_cannot_be_stored_prevents_any_removal(
     monkeypatch.setattr(late_rescue, "store_unsaved", store_unsaved)
     cluster.has(with_old_data(is_saved=False), etcd02=Leftovers(data=(ASIDE,)))
     with pytest.raises(OpsError, match="the store is full"):
-        destroy(cluster.run, delete_data=True)
+        destroy(cluster.run, delete_data=delete_data)
     assert {*cluster.actions} <= {"confirm", "back up"}
 
 
