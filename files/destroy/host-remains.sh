@@ -97,6 +97,14 @@ uninstall)
     systemctl reset-failed etcdops-times.service 2>/dev/null || :
     ;;
 delete-data)
+    # destroy can store only what is in /var/lib/etcd, but not what is in an unmounted
+    # data_dir or in etcd.old-*.
+    old_data | while read -r path; do
+        for marker in "$path/unsaved" "$path"/aside-*/unsaved; do
+            [ ! -e "$marker" ] || give_up "${marker%/*} has no rescue backup;" \
+                "see docs/backup.md#delete-old-data-directories"
+        done
+    done
     old_data | while read -r path; do delete_data "$path"; done
     scheduled_backups | while read -r path; do
         rm -f -- "${path%.json}.db" "$path"

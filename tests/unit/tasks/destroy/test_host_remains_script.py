@@ -5,6 +5,7 @@ import os
 
 import pytest
 
+from etcdops.errors import HostsFailed
 from etcdops.tasks.destroy import leftovers
 from tests.support.builders.cluster_state import address, config
 from tests.support.fakes.hosts import FakeHost, FakeHosts
@@ -83,6 +84,31 @@ def test_only_unused_data_is_deleted(fake_hosts: FakeHosts) -> None:
         fake_hosts["etcd01"].put(path)
     expected = {path for path in is_deleted if is_deleted[path]}
     assert deleted_by_prod(fake_hosts) == expected
+
+
+@pytest.mark.parametrize(
+    "aside", ["/var/lib/etcd/aside-2", "/var/lib/etcd.old-20260101T000000Z/aside-2"]
+)
+def test_unsaved_data_prevents_any_deletion(fake_hosts: FakeHosts, aside: str) -> None:
+    host = fake_hosts["etcd01"]
+    ours = put_backup(host, "prod")
+    ours |= put_old_data(host, "/var/lib/etcd/aside-1", "prod")
+    ours |= put_old_data(host, aside, "prod")
+    host.put(f"{aside}/unsaved")
+    with pytest.raises(HostsFailed) as failed:
+        deleted_by_prod(fake_hosts)
+    assert f"{aside} has no rescue backup" in failed.value.summary
+
+    os.remove(host.path(f"{aside}/unsaved"))
+    assert deleted_by_prod(fake_hosts) == ours
+
+
+def test_unsaved_data_of_another_cluster_is_no_obstacle(fake_hosts: FakeHosts) -> None:
+    host = fake_hosts["etcd01"]
+    ours = put_old_data(host, "/var/lib/etcd/aside-1", "prod")
+    put_old_data(host, "/var/lib/etcd/aside-2", "other")
+    host.put("/var/lib/etcd/aside-2/unsaved")
+    assert deleted_by_prod(fake_hosts) == ours
 
 
 def test_uninstall_removes_only_our_releases_and_links(fake_hosts: FakeHosts) -> None:
