@@ -56,6 +56,18 @@ def test_deleted_keys_get_their_last_values(single: Project) -> None:
 
 
 @pytest.mark.slow
+def test_loop_that_spans_a_compaction_is_one_deletion(single: Project) -> None:
+    write(single, *(f"put /c/{name} old" for name in "abcd"))
+    single.inv("backup").ok()
+    write(single, *(f"put /c/{name} new" for name in "abcdn"))
+    write(single, *(f"del /c/{name}" for name in "abn"))
+    compact(single)
+    write(single, "del /c/c", "del /c/d")
+    single.inv("restore-keys", "/c/", "--yes").ok()
+    assert values(single, "/c/") == dict.fromkeys("abcdn", "new")
+
+
+@pytest.mark.slow
 def test_deletion_is_found_in_the_wal_or_left_to_the_backup(single: Project) -> None:
     # Without any backup, and one key at a time
     names = "abcde"

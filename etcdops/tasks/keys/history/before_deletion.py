@@ -110,7 +110,9 @@ def find_deletion(
 
 
 def _needs_earlier_history(choice: Choice, after: int, backup: LatestBackup) -> bool:
-    if choice.is_ambiguous or not after:
+    # Keys that are only known to be missing may belong to one of the other deletions.
+    is_located = all(loss.first for loss in choice.others)
+    if (choice.is_ambiguous and is_located) or not after:
         return False
     if after > backup.revision > 0:
         return True

@@ -336,6 +336,12 @@ SEARCHES = {
         "a2 b2 c2 d2",
         [4, 2],
     ),
+    "loop that started between the backup and the compaction": (
+        "+abcd +abcdn -a -b -n -c -d",
+        {"compacted": 6, "backup": 2},
+        "a3 b3 c3 d3 n3",
+        [6, 2],
+    ),
     "close to the compaction": (
         "+ab 102 -ab",
         {"compacted": 5, "backup": 5, "lookbacks": [2, 0]},
