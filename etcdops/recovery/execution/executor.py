@@ -26,7 +26,7 @@ from etcdops.host_results import HostResults
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan import planner
 from etcdops.recovery.plan.catalog import Catalog, with_hosts
-from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage, Damage, disputes_in
+from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage, Damage
 from etcdops.recovery.plan.member_wal import TIMES, WALS
 from etcdops.recovery.plan.planner import Plan, PlanRefused
 from etcdops.recovery.plan.recovery_target import (
@@ -111,8 +111,13 @@ class Executor:
 
     def without_disputed(self) -> Executor:
         """Return an executor that treats the disputed backups as damaged."""
-        disputes = disputes_in(self.stored.listing.backups)
-        return replace(self, damage=self.damage | disputes)
+        disputed = {
+            backup.name: f"{backup.name} differs from the data of other members, so it"
+            " is restored only by name"
+            for backup in self.stored.listing.backups
+            if backup.disputed
+        }
+        return replace(self, damage=self.damage | Damage(disputed))
 
     def plan(self, target: Target) -> Plan:
         """Return the best plan that avoids known damage, or raise ``PlanRefused``."""

@@ -1,7 +1,7 @@
 """Work out how far the WAL extends from each backup, given the known damage."""
 
 from bisect import bisect
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from operator import attrgetter
 
@@ -54,13 +54,6 @@ class Damage:
 
 
 NO_DAMAGE = Damage()
-
-
-def disputes_in(backups: Iterable[Manifest]) -> Damage:
-    """Return the disputed backups, which a restore avoids as if they were damaged."""
-    why = "differs from the data of other members, so it is restored only by name"
-    names = [backup.name for backup in backups if backup.disputed]
-    return Damage({name: f"{name} {why}" for name in names})
 
 
 class Coverage:

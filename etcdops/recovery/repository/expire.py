@@ -10,7 +10,7 @@ from operator import attrgetter
 
 from etcdops.config.settings import Config, KeepSection
 from etcdops.output import count
-from etcdops.recovery.plan.coverage import disputes_in
+from etcdops.recovery.plan.coverage import NO_DAMAGE
 from etcdops.recovery.plan.high_water_mark import HighWaterMark
 from etcdops.recovery.plan.planner import PlanRefused, plan
 from etcdops.recovery.repository.last_seen import (
@@ -98,16 +98,14 @@ def retention_of_one(
         return Retention(kept)
     if health.shortfall:
         return Retention(blocker=health.shortfall.text)
-    disputes = disputes_in(catalog.own_backups)
-    unusable = health.damage | disputes
     try:
-        for damage in (disputes, unusable):
+        for damage in (NO_DAMAGE, health.damage):
             kept |= needed_backups(catalog, damage, _wal_window(longest, now), now)
             if backup.name in kept:
                 return Retention(kept)
     except PlanRefused as refusal:
         return Retention(blocker=refusal.message)
-    successors = latest_backups(plan(catalog, Latest(), unusable))
+    successors = latest_backups(plan(catalog, Latest(), health.damage))
     return Retention(kept, [backup], successors=successors)
 
 

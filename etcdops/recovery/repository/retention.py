@@ -13,8 +13,8 @@ from itertools import takewhile
 from etcdops.config.settings import KeepSection
 from etcdops.formats.etcd.releases import minor
 from etcdops.recovery.plan.catalog import Catalog
-from etcdops.recovery.plan.coverage import Coverage, Damage, disputes_in
-from etcdops.recovery.plan.planner import Plan, PlanRefused, plan, plan_or_none
+from etcdops.recovery.plan.coverage import Coverage, Damage
+from etcdops.recovery.plan.planner import Plan, PlanRefused, plan
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.archive.file_names import (
     STOP,
@@ -71,9 +71,8 @@ def plan_retention(
         return Retention()
     if unreadable := [*catalog.listing.unreadable.values(), *damage.reasons]:
         return Retention(blocker=unreadable[0])
-    disputes = disputes_in(catalog.own_backups)
     try:
-        latest = plan_or_none(catalog, Latest(), disputes) or plan(catalog, Latest())
+        latest = plan(catalog, Latest())
     except PlanRefused as refusal:
         return Retention(blocker=refusal.message if catalog.history.has_data else "")
     backups = [backup for timeline in catalog.followed for backup in timeline.bases]
@@ -83,7 +82,7 @@ def plan_retention(
     segments: list[ArchiveFile] = []
     needed_by_latest = set(latest.segments)
     for wal in ranges:
-        bases = list(_needed_bases(wal, since))
+        bases = _needed_bases(wal, since)
         expired = _expired(wal, bases, since) if since else []
         segments += [file for file in expired if file not in needed_by_latest]
         successors += bases[:1] if expired else []
@@ -108,8 +107,18 @@ def needed_backups(
 
 
 def latest_backups(latest: Plan) -> list[Manifest]:
-    """Return the backups that the plan for `restore latest` reads."""
-    return [*filter(None, [latest.base, latest.later])]
+    """Return the backups that the plan for `restore latest` reads.
+
+    A restore avoids a disputed base, so include the newest undisputed one with it.
+    """
+    backups = [*filter(None, [latest.base, latest.later])]
+    if latest.base and latest.base.disputed:
+        backups += _undisputed(latest.timeline.bases)[-1:]
+    return backups
+
+
+def _undisputed(backups: Iterable[Manifest]) -> list[Manifest]:
+    return [backup for backup in backups if not backup.disputed]
 
 
 def _needed(
@@ -137,16 +146,29 @@ def _retained_wal(
     return ranges, min(now, end) - window if window else None
 
 
-def _needed_bases(wal: WalRange, since: datetime | None) -> Iterator[Manifest]:
-    """Yield the base backups that are needed to replay ``wal`` from ``since`` on.
+def _needed_bases(wal: WalRange, since: datetime | None) -> list[Manifest]:
+    """Return the base backups that are needed to replay ``wal`` from ``since`` on.
 
-    These are the last base before ``since`` (or else the first base), and later bases
-    that are far enough apart in time or WAL size. A disputed backup counts only if the
-    range has no other.
+    A restore avoids disputed bases, but the recorded recovery window may start at one.
+    So choose both with and without them.
     """
-    if not wal.bases or (since and wal.end.time < since):
+    chosen = [
+        *_spaced_bases(wal, wal.bases, since),
+        *_spaced_bases(wal, _undisputed(wal.bases), since),
+    ]
+    names = {base.name for base in chosen}
+    return [base for base in wal.bases if base.name in names]
+
+
+def _spaced_bases(
+    wal: WalRange, bases: Sequence[Manifest], since: datetime | None
+) -> Iterator[Manifest]:
+    """Yield the last base before ``since`` (or else the first), and some later ones.
+
+    Those are far enough apart in time or WAL size.
+    """
+    if not bases or (since and wal.end.time < since):
         return
-    bases = [base for base in wal.bases if not base.disputed] or wal.bases
     earlier = sum(since is not None and base.taken <= since for base in bases)
     last, *later = bases[max(earlier - 1, 0) :]
     yield last

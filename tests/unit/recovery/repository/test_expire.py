@@ -204,12 +204,12 @@ def test_window_is_trimmed_before_its_segments_are_deleted(
 
 
 @pytest.mark.parametrize(
-    ("disputed", "is_explicit", "is_blocked"),
-    [(NEW, False, True), (NEW, True, False), (MIDDLE, False, False)],
+    ("disputed", "is_explicit", "expired"),
+    [(NEW, False, 0), (NEW, True, 1), (MIDDLE, False, 2)],
     ids=["newest", "newest with --keep", "older"],
 )
 def test_nothing_expires_while_the_newest_backup_is_disputed(
-    tmp_path: Path, disputed: Manifest, is_explicit: bool, is_blocked: bool
+    tmp_path: Path, disputed: Manifest, is_explicit: bool, expired: int
 ) -> None:
     backups = [
         backup.model_copy(update={"disputed": backup == disputed})
@@ -217,8 +217,8 @@ def test_nothing_expires_while_the_newest_backup_is_disputed(
     ]
     store = health([], backups)
     result = expire.effective_retention(config(tmp_path), store, LAST, is_explicit)
-    assert ("no majority" in result.blocker) is is_blocked
-    assert [*result.expired_backups] == ([] if is_blocked else backups[:2])
+    assert ("no majority" in result.blocker) is (not expired)
+    assert [*result.expired_backups] == backups[:expired]
 
 
 def dispute(backup: Manifest) -> Manifest:
@@ -235,13 +235,18 @@ def test_explicit_keep_spares_the_backup_that_replaces_a_disputed_one(tmp_path) 
     settings = config(tmp_path, continuous={"keep": "1h"})
     result = expire.effective_retention(settings, store, LAST, is_explicit=True)
     assert (result.expired_backups, result.expired_segments) == ([OLD], [])
-    assert result.successors == [MIDDLE]
+    assert result.successors == [dispute(NEW), MIDDLE]
 
 
-def test_recovery_window_does_not_start_from_a_disputed_backup(tmp_path: Path) -> None:
-    store = health(SEGMENTS, [OLD, dispute(MIDDLE), NEW])
-    result = retention(tmp_path, store, continuous={"keep": "2h"})
-    assert (result.expired_backups, result.expired_segments) == ([dispute(MIDDLE)], [])
+@pytest.mark.parametrize(
+    ("bases", "keep"), [([OLD, dispute(MIDDLE)], "2h"), ([dispute(OLD), MIDDLE], "24h")]
+)
+def test_window_that_starts_at_a_disputed_backup_also_keeps_a_usable_one(
+    tmp_path: Path, bases: list[Manifest], keep: str
+) -> None:
+    store = health(SEGMENTS, [*bases, NEW])
+    result = retention(tmp_path, store, continuous={"keep": keep})
+    assert (result.expired_backups, result.expired_segments) == ([], [])
 
 
 def test_wal_is_kept_for_a_disputed_backup_if_it_has_no_other(tmp_path: Path) -> None:
@@ -319,11 +324,13 @@ def test_last_undisputed_backup_is_kept(tmp_path: Path, revision: int) -> None:
     assert not expire.retention_of_one(config(tmp_path), store, MIDDLE).expired_backups
 
 
-def test_disputed_backup_is_deleted_if_another_has_its_revision(tmp_path: Path) -> None:
-    disputed = dispute(base(5, 1))
-    store = health([], [MIDDLE, disputed])
-    result = expire.retention_of_one(config(tmp_path), store, disputed)
-    assert (result.expired_backups, result.successors) == ([disputed], [MIDDLE])
+def test_dispute_does_not_keep_older_backups(tmp_path: Path) -> None:
+    store = health([], [base(2, 12), OLD, MIDDLE, dispute(NEW)])
+    result = expire.retention_of_one(config(tmp_path), store, OLD)
+    assert (result.expired_backups, result.successors) == (
+        [OLD],
+        [dispute(NEW), MIDDLE],
+    )
 
 
 @pytest.mark.parametrize(("backup", "expired"), [(MIDDLE, []), (OLD, [OLD])])
