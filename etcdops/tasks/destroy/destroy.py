@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from etcdops import paths
-from etcdops.errors import OpsError, Refused
+from etcdops.errors import LockLost, OpsError, Refused
 from etcdops.output import group_by_line
 from etcdops.remote.cluster.host_changes import on_hosts
 from etcdops.remote.firewall import ports
@@ -66,12 +66,10 @@ class DestroyPlan:
         has_unsaved = any(state.unsaved for state in self.old.restores.values())
         steps = [
             Step.on(here, "store a final backup", self.backup.store_running),
-            # Even if the data is kept: uninstalling unmounts data_dir, so a later run
-            # with --delete-data could no longer store it.
             Step.on(
                 ["here"] if has_unsaved else [],
                 late_rescue.STORE_OLD_DATA,
-                lambda: late_rescue.store_unsaved(run),
+                self._store_old_data,
             ),
             _remove_upkeep_step(run),
             stop_step(run, self.old.running, facts),
@@ -105,6 +103,18 @@ class DestroyPlan:
         }
         delete = partial(leftovers.delete_data, self.run.config)
         return on_hosts(self.run, "Delete the data on", lines, delete)
+
+    def _store_old_data(self) -> None:
+        """Store the old data that has no rescue backup, even if the hosts keep it.
+
+        Uninstalling unmounts data_dir, so a later run could no longer store it.
+        """
+        try:
+            late_rescue.store_unsaved(self.run)
+        except OpsError as error:
+            if self.deletes_data or isinstance(error, LockLost):
+                raise
+            self.run.ui.warn(f"{error.message}; the hosts keep it")
 
     def ask(self, steps: list[Step]) -> None:
         run = self.run

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from etcdops import paths
-from etcdops.errors import HostsFailed, OpsError, Refused, Unreachable
+from etcdops.errors import HostsFailed, LockLost, OpsError, Refused, Unreachable
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import apply, connected_clients
@@ -308,18 +308,25 @@ def test_old_data_without_a_rescue_backup_is_stored_even_if_it_is_kept(
     assert cluster.remains["etcd02"].data == (() if delete_data else (ASIDE,))
 
 
-@pytest.mark.parametrize("delete_data", [False, True])
-def test_old_data_that_cannot_be_stored_prevents_any_removal(
-    cluster: Cluster, monkeypatch, delete_data: bool
+@pytest.mark.parametrize(
+    ("delete_data", "error", "stops"),
+    [(True, OpsError, True), (False, LockLost, True), (False, OpsError, False)],
+)
+def test_old_data_that_cannot_be_stored_prevents_only_a_deletion(
+    cluster: Cluster, monkeypatch, capsys, delete_data, error, stops
 ) -> None:
     def store_unsaved(run: Run) -> None:
-        raise OpsError("the store is full")
+        raise error("no luck")
 
     monkeypatch.setattr(late_rescue, "store_unsaved", store_unsaved)
     cluster.has(with_old_data(is_saved=False), etcd02=Leftovers(data=(ASIDE,)))
-    with pytest.raises(OpsError, match="the store is full"):
+    if stops:
+        with pytest.raises(error, match="no luck"):
+            destroy(cluster.run, delete_data=delete_data)
+        assert {*cluster.actions} <= {"confirm", "back up"}
+    else:
         destroy(cluster.run, delete_data=delete_data)
-    assert {*cluster.actions} <= {"confirm", "back up"}
+        assert "no luck; the hosts keep it" in capsys.readouterr().err
 
 
 def test_dry_run_removes_nothing(cluster: Cluster) -> None:
