@@ -220,9 +220,12 @@ def running_members_not_in_config(run: Run, facts: Facts, query: str) -> list[Re
     it: any running member responds to "status", whereas "health" requires a quorum.
     """
     unlisted = preflight.member_list.members_not_in_config(run.config, facts)
-    running, _, shielded = probe_members(run, facts, unlisted.values(), query)
+    running, silent, shielded = probe_members(run, facts, unlisted.values(), query)
     if query == "status":
-        running += _at_other_addresses(run.config, shielded)
+        # One that rejects our query may be another cluster's member by now, but a
+        # majority of them may still be serving this one.
+        is_majority = _would_have_quorum(run.config, facts, silent)
+        running += _at_other_addresses(run.config, silent if is_majority else shielded)
     return [
         Refused(
             f"{member.name} ({client_urls(member)}) is not in config.yaml and would"
@@ -235,6 +238,13 @@ def running_members_not_in_config(run: Run, facts: Facts, query: str) -> list[Re
         )
         for member in running
     ]
+
+
+def _would_have_quorum(
+    config: Config, facts: Facts, members: list[ClusterMember]
+) -> bool:
+    size = preflight.member_list.expected_member_count(config, facts)
+    return len(members) >= quorum(max(size, len(facts) + len(members)))
 
 
 def _at_other_addresses(
@@ -264,7 +274,7 @@ def serving_without_ssh(run: Run, facts: HostResults[HostFacts]) -> list[Refused
     ]
     unlisted = preflight.member_list.members_not_in_config(config, facts).values()
     members = [*lost, *_at_other_addresses(config, unlisted)]
-    serving, silent, _ = probe_members(run, facts, members, "health")
+    serving, silent, shielded = probe_members(run, facts, members, "health")
     refusals = [
         Refused(
             "SSH fails, but its etcd still has a quorum and serves at"
@@ -276,11 +286,11 @@ def serving_without_ssh(run: Run, facts: HostResults[HostFacts]) -> list[Refused
         for member in serving
         if member in lost
     ]
-    size = preflight.member_list.expected_member_count(config, facts)
     # The query also fails if a firewall blocks it or our certificate is rejected. It
     # shows a lost quorum only if the member responds to one that needs none.
-    unknown = probe_members(run, facts, silent, "status").silent
-    if len(unknown) >= quorum(max(size, len(facts) + len(unknown))):
+    reachable = [member for member in silent if member not in shielded]
+    unknown = shielded + probe_members(run, facts, reachable, "status").silent
+    if _would_have_quorum(config, facts, unknown):
         refusals += [
             Refused(
                 "its etcd is still running, and enough members are running to form a"

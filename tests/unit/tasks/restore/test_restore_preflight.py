@@ -463,7 +463,7 @@ def test_quorum_that_cannot_be_queried_is_refused(
     assert [refusal.host for refusal in refusals] == refused
     # A restore is refused even for a single member that would keep running.
     unlisted = restore_preflight.running_members_not_in_config(run, facts, "status")
-    found = running if ports == ["peer_port"] else responding
+    found = running if ports == ["peer_port"] else responding or refused
     assert len(unlisted) == (0 if is_in_config else len(found))
 
 
