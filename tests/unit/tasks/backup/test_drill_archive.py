@@ -18,14 +18,7 @@ from tests.support.builders.age_keys import age
 from tests.support.builders.wal_archives import HERE, THERE
 from tests.unit.tasks.backup.replayable_store import (
     ReplayableStore,
-    replace_etcd_with_model,
 )
-
-
-@pytest.fixture
-def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ReplayableStore:
-    replace_etcd_with_model(monkeypatch)
-    return ReplayableStore(tmp_path)
 
 
 def drilled(store: ReplayableStore, backup: Manifest) -> dict[str, Any] | None:

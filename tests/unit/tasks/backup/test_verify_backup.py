@@ -3,7 +3,6 @@
 import json
 import time
 from datetime import datetime
-from pathlib import Path
 
 import pytest
 
@@ -11,18 +10,8 @@ from etcdops.errors import OpsError, Refused
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup import verify_backup
 from etcdops.tasks.backup.verify_backup import verify
-from tests.unit.tasks.backup.replayable_store import (
-    ReplayableStore,
-    replace_etcd_with_model,
-)
 
 with_and_without_drill = pytest.mark.parametrize("with_drill", [False, True])
-
-
-@pytest.fixture
-def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ReplayableStore:
-    replace_etcd_with_model(monkeypatch)
-    return ReplayableStore(tmp_path)
 
 
 @pytest.mark.parametrize("settings", [{}, {"continuous": {"keep": "24h"}}])
