@@ -111,13 +111,7 @@ class Executor:
 
     def without_disputed(self) -> Executor:
         """Return an executor that treats the disputed backups as damaged."""
-        disputed = {
-            backup.name: f"{backup.name} differs from the data of other members, so it"
-            " is restored only by name"
-            for backup in self.stored.listing.backups
-            if backup.disputed
-        }
-        return replace(self, damage=self.damage | Damage(disputed))
+        return replace(self, damage=self.damage | Damage(self.stored.listing.disputed))
 
     def plan(self, target: Target) -> Plan:
         """Return the best plan that avoids known damage, or raise ``PlanRefused``."""

@@ -67,6 +67,16 @@ class Listing:
         )
 
     @property
+    def disputed(self) -> dict[str, str]:
+        """Why a restore avoids each disputed backup, by the backup's name."""
+        return {
+            backup.name: f"{backup.name} differs from the data of other members, so it"
+            " is restored only by name"
+            for backup in self.backups
+            if backup.disputed
+        }
+
+    @property
     def unreadable_backups(self) -> list[RevisionTime]:
         """The times and revisions in the file names of the ``unreadable`` backups."""
         known = []

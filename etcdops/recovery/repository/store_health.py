@@ -32,6 +32,7 @@ from etcdops.recovery.repository.unreadable_files import (
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.archive.file_names import WalPosition, is_stopped
 from etcdops.recovery.store.manifest import CLOCK_SKEW
+from etcdops.remote.cluster.compare_data import DIFFERS_HINT
 from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.time_args import show
 
@@ -107,11 +108,16 @@ class StoreHealth:
     shortfall: Reason | None = None
     last_try: ArchiverRecord | None = None
 
+    @property
+    def avoided(self) -> Damage:
+        """The files that a restore does not use unless the operator names them."""
+        return self.damage | Damage(self.catalog.listing.disputed)
+
     @cached_property
     def latest(self) -> Plan | PlanRefused:
         """The plan for `inv restore latest`, or the reason it would be refused."""
         try:
-            return plan(self.catalog, Latest(), self.damage)
+            return plan(self.catalog, Latest(), self.avoided)
         except PlanRefused as refusal:
             return refusal
 
@@ -127,7 +133,7 @@ class StoreHealth:
 
     @cached_property
     def window(self) -> list[Span]:
-        return stored_window(self.catalog, self.damage)
+        return stored_window(self.catalog, self.avoided)
 
     @property
     def timeline(self) -> Timeline | None:
@@ -193,6 +199,13 @@ class StoreHealth:
             yield from archive_problems
         yield from self.settings_reasons()
         yield from self.damage_reasons()
+        # A dispute makes no backup due, because the members may well differ again.
+        latest = self.latest
+        is_incomplete = (
+            isinstance(latest, PlanRefused) and latest.kind == "stored-log-broken"
+        )
+        if is_incomplete and not self.backup_due_reason:
+            yield Reason(f"restore latest would be refused: {latest}", DIFFERS_HINT)
 
     def _archiver_reasons(
         self, settings: ContinuousSection, archive_problems: list[Reason]

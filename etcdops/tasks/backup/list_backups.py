@@ -52,7 +52,7 @@ def list_(run: Run) -> None:
     repository = Repository(run)
     store = repository.store
     catalog = repository.catalog()
-    damage = repository.damage(catalog)
+    damage = repository.damage(catalog) | Damage(catalog.listing.disputed)
     # Measuring lists more directories, whose cold files do not affect a restore.
     cold = [describe_cold_file(path, store.archived) for path in store.archived]
     total_size, wal_size = _measure_store(store)

@@ -90,7 +90,7 @@ def evaluate(situation: Situation) -> Verdict:
     plan = plan_repair(state)
     scheduled = schedule_status.summarize(views)
     catalog = with_hosts(store.catalog, views, [], situation.known_loss, situation.now)
-    back_to = earliest_restore_time(catalog, views, store.damage)
+    back_to = earliest_restore_time(catalog, views, store.avoided)
     if restore := running_restore(views):
         return Verdict(
             rows=rows,

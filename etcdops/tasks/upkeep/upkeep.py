@@ -395,7 +395,7 @@ def _report(
     if store := state.store_health:
         loss = known_loss(run.config)
         catalog = with_hosts(store.catalog, views, [], loss, state.now)
-        back_to = earliest_restore_time(catalog, views, store.damage)
+        back_to = earliest_restore_time(catalog, views, store.avoided)
         record_recovery_point(run, store.recovery_time, exporting_members(views))
     document = {
         "cluster": run.config.cluster.name,

@@ -171,3 +171,26 @@ def test_production_is_not_told_to_restore_what_may_be_a_rehearsal() -> None:
     assert f"restored at {THERE}" in reason.message
     assert "inv backup --new-timeline" in reason.hint
     assert "inv restore" not in reason.hint
+
+
+@pytest.mark.parametrize("older", [[], [base(10, 2)]])
+def test_disputed_backup_is_no_recovery_point(older) -> None:
+    disputed = base(20, 1, disputed=True)
+    store = health([], [*older, disputed])
+    (reason,) = store.reasons(None)
+    assert f"{disputed.name} differs" in reason.message and "check-data" in reason.hint
+    assert store.cost.endswith("restore latest would be refused")
+    assert (store.recovery_time, store.document) == (None, None)
+    assert not store.backup_due_reason  # the archiver would take one after another
+
+
+def test_recovery_window_does_not_start_at_a_disputed_backup() -> None:
+    assert not health([file(11, 20, 0)], [base(10, 1, disputed=True)]).window
+
+
+@pytest.mark.parametrize(
+    ("files", "confirmed"), [([], base(30, 0.5)), ([file(11, 30, 0)], base(10, 2))]
+)
+def test_dispute_is_harmless_if_other_files_have_its_writes(files, confirmed) -> None:
+    store = health(files, [base(20, 1, disputed=True), confirmed])
+    assert store.document["revision"] == 30 and not [*store.reasons(None)]
