@@ -1,18 +1,21 @@
 """A pytest plugin that runs an area's tests against each mutant, for dev.mutants.
 
 `mutmut run` collects the tests again for each mutant, which takes far longer than
-running them. This plugin collects once, and forks for each mutant.
+running them. This plugin collects once, and forks for each mutant, on all processors.
 """
 
+import mmap
 import os
 import signal
-import sys
 import tempfile
-import threading
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from itertools import islice
 from pathlib import Path
+from sys import monitoring
+from types import CodeType
 
 import pytest
 
@@ -35,24 +38,73 @@ class Baseline:
     Attributes:
         reach: The tests that run each line of a file. A function's first line stands
             for its calls.
-        seconds: The CPU time of each test, in the order in which they ran.
+        seconds: The CPU time of each test.
+        catches: How many mutants of a function each test has caught so far.
     """
 
     reach: dict[tuple[str, int], set[pytest.Item]] = field(
         default_factory=lambda: defaultdict(set)
     )
     seconds: dict[pytest.Item, float] = field(default_factory=dict)
+    catches: Counter[tuple[object, pytest.Item]] = field(default_factory=Counter)
 
     def tests_of(self, mutant: Mutant) -> list[pytest.Item]:
-        """Return the tests that run the changed lines, those of its module first."""
+        """Return the tests that run the changed lines, likeliest to fail first."""
         code = mutant.function.__code__
         file = code.co_filename
         tests = set().union(*(self.reach[file, line] for line in mutant.lines))
-        tests = tests or self.reach[file, code.co_firstlineno]
         return sorted(
-            (test for test in self.seconds if test in tests),
-            key=lambda test: test.path.name != f"test_{Path(file).name}",
+            tests or self.reach[file, code.co_firstlineno],
+            key=lambda test: (
+                -self.catches[mutant.function, test],
+                not test.path.name.startswith(f"test_{Path(file).stem}"),
+                self.seconds[test],
+            ),
         )
+
+
+class Trial:
+    """A forked process that runs the tests that reach a mutant, or all without one."""
+
+    def __init__(self, baseline: Baseline, mutant: Mutant | None) -> None:
+        self.baseline, self.mutant = baseline, mutant
+        self.tests = baseline.tests_of(mutant) if mutant else list(baseline.seconds)
+        self.directory = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
+        self.progress = mmap.mmap(-1, 4)  # the index of the test that is running
+        self.pid = os.fork()
+        if not self.pid:
+            code = BROKEN
+            try:
+                code = self._run()
+            finally:
+                os._exit(code)
+
+    def _run(self) -> int:
+        # A mutant may overwrite or delete a relative path, so keep it out of the checkout.
+        os.chdir(self.directory.name)
+        _discard_output()
+        if self.mutant:
+            self.mutant.plant()
+        for index, test in enumerate(self.tests):
+            self.progress[:] = index.to_bytes(4)
+            # pytest lists this directory for each tmp_path, so do not let it grow.
+            test.config._tmp_path_factory._basetemp = Path(
+                self.directory.name
+            ).resolve()
+            if not _passes(test, self.baseline.seconds[test]):
+                return CAUGHT
+        return SURVIVED
+
+    def finish(self, status: int) -> bool:
+        """Clean up after the process, and return whether all of its tests passed."""
+        self.directory.cleanup()
+        code = os.waitstatus_to_exitcode(status)
+        if code not in (SURVIVED, CAUGHT, -signal.SIGPROF, -signal.SIGALRM):
+            pytest.exit(f"the tests could not be run with {self.mutant}")
+        if code != SURVIVED and self.mutant:
+            test = self.tests[int.from_bytes(self.progress)]
+            self.baseline.catches[self.mutant.function, test] += 1
+        return code == SURVIVED
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -72,7 +124,8 @@ def pytest_runtestloop(session: pytest.Session) -> bool:
     baseline = _run_unchanged(session.items, area)
     if session.testsfailed:
         return True
-    if not _pass_in_fork(baseline):
+    unchanged = Trial(baseline, None)
+    if not unchanged.finish(os.waitpid(unchanged.pid, 0)[1]):
         pytest.exit("in a forked process, the tests fail even without a mutant")
     only = config.option.only
     mutants = [
@@ -86,7 +139,7 @@ def pytest_runtestloop(session: pytest.Session) -> bool:
     caught = set(config.cache.get(cache_key, []))
     due = [one for one in mutants if not (config.option.again and one.name in caught)]
     print(f"\n{len(due)} mutants to try", flush=True)
-    survivors = [one.name for one in due if _pass_in_fork(baseline, one)]
+    survivors = [one.name for one in _survivors(baseline, due)]
     caught = caught.union(one.name for one in due).difference(survivors)
     config.cache.set(cache_key, sorted(caught))
     for complaint in complaints(len(mutants), survivors, area.explained, only):
@@ -100,44 +153,40 @@ def _run_unchanged(tests: list[pytest.Item], area: Area) -> Baseline:
     files = {str(path.resolve()) for path in area.sources}
     baseline = Baseline()
 
-    def trace(frame, *_):
-        if frame.f_code.co_filename not in files:
-            return None
-        baseline.reach[frame.f_code.co_filename, frame.f_lineno].add(test)
-        return trace
+    def note(code: CodeType, line: int) -> object:
+        if code.co_filename not in files:
+            return monitoring.DISABLE
+        baseline.reach[code.co_filename, line].add(test)
+        return None
 
-    threading.settrace(trace)  # the work for each host runs in a thread
+    tool, events = monitoring.COVERAGE_ID, monitoring.events
+    monitoring.use_tool_id(tool, "mutants")
+    monitoring.register_callback(tool, events.LINE, note)
+    monitoring.register_callback(
+        tool, events.PY_START, lambda code, _: note(code, code.co_firstlineno)
+    )
+    monitoring.set_events(tool, events.LINE | events.PY_START)
     for test in tests:
         start = time.process_time()
-        sys.settrace(trace)
         test.ihook.pytest_runtest_protocol(item=test, nextitem=None)
-        sys.settrace(None)
         baseline.seconds[test] = time.process_time() - start
-    threading.settrace(None)
+    monitoring.free_tool_id(tool)
     return baseline
 
 
-def _pass_in_fork(baseline: Baseline, mutant: Mutant | None = None) -> bool:
-    """Return whether the tests that reach ``mutant`` pass, or all tests without one."""
-    tests = baseline.tests_of(mutant) if mutant else list(baseline.seconds)
-    # A mutant may overwrite or delete a relative path, so keep it out of the checkout.
-    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
-        child = os.fork()
-        if not child:
-            code = BROKEN
-            try:
-                os.chdir(directory)
-                _discard_output()
-                if mutant:
-                    mutant.plant()
-                passed = all(_passes(test, baseline.seconds[test]) for test in tests)
-                code = SURVIVED if passed else CAUGHT
-            finally:
-                os._exit(code)
-        code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
-    if code not in (SURVIVED, CAUGHT, -signal.SIGPROF, -signal.SIGALRM):
-        pytest.exit(f"the tests could not be run with {mutant}")
-    return code == SURVIVED
+def _survivors(baseline: Baseline, mutants: Iterable[Mutant]) -> Iterator[Mutant]:
+    waiting = iter(mutants)
+    running: dict[int, Trial] = {}
+    while True:
+        for mutant in islice(waiting, os.process_cpu_count() - len(running)):
+            trial = Trial(baseline, mutant)
+            running[trial.pid] = trial
+        if not running:
+            return
+        pid, status = os.wait()
+        # A test of the baseline may have left a child process of its own.
+        if (trial := running.pop(pid, None)) and trial.finish(status):
+            yield trial.mutant
 
 
 def _discard_output() -> None:
@@ -149,15 +198,15 @@ def _discard_output() -> None:
 def _passes(test: pytest.Function, usual_seconds: float) -> bool:
     """Run a test without pytest's reports, which take longer than the test itself.
 
-    An error in a fixture propagates, so that it does not count as a catch.
+    A fixture may run the mutant too, so its failure also counts.
     """
     signal.setitimer(signal.ITIMER_PROF, SLOWDOWN * usual_seconds + MARGIN_SECONDS)
     signal.alarm(BLOCKED_SECONDS)
     test._initrequest()
-    test.session._setupstate.setup(test)
     try:
+        test.session._setupstate.setup(test)
         test.runtest()
+        test.session._setupstate.teardown_exact(None)
     except Exception, pytest.fail.Exception:
         return False
-    test.session._setupstate.teardown_exact(None)
     return True
