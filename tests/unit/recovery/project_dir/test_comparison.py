@@ -1,8 +1,14 @@
 """When a directory follows the store's copy, and when it is stale."""
 
+from unittest.mock import Mock
+
+import pytest
+
 from etcdops.recovery.project_dir import records
+from etcdops.recovery.project_dir.comparison import INCLUDED
 from etcdops.recovery.project_dir.directory import Origin
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
+from etcdops.recovery.project_dir.versions import INCLUDE, EntryChange, Merge
 from tests.support.builders.project_dirs import (
     FACTS,
     FILES,
@@ -61,6 +67,14 @@ def notice(**fields) -> dict:
             | NO_ORIGIN,
             None,
         ),
+        "enabled by a colleague, never synced": (newer() | UNSET | NO_ORIGIN, 2),
+        "last copy": (newer(ends_copies=True) | OFF, 2),
+        "enabled after an end": (
+            {"store": [record(3, THEIRS), record(2, ends_copies=True), FIRST]}
+            | UNSET
+            | NO_ORIGIN,
+            3,
+        ),
         "enabled again": (
             {"store": [record(2, THEIRS), record(2, rival=1, ends_copies=True)]}
             | UNSET,
@@ -78,6 +92,21 @@ def test_copy_is_pending_until_it_is_merged(given, number) -> None:
     {
         "current": ({}, None),
         "ahead": ({"files": OURS}, None),
+        "conflict, copies are off": (newer(COMPRESSED) | OFF | NO_ORIGIN, None),
+        "conflict names the store": (
+            newer() | {"files": FILES | {"pki/theirs": b"a"}},
+            "--from=/nonexistent/backups",
+        ),
+        "moved before the copy": (
+            {
+                "store": [
+                    record(3, THEIRS, moved_to="/new", parent=FIRST.path),
+                    record(2, moved_to="/new"),
+                    FIRST,
+                ]
+            },
+            None,
+        ),
         "broken old record": ({"store": [FIRST, broken(0)]}, None),
         "broken new record": ({"store": [broken(2), FIRST]}, "damaged"),
         "broken rival": ({"store": [FIRST, broken(1)]}, "damaged"),
@@ -217,3 +246,16 @@ ISSUED = notice(facts=FACTS.model_copy(update={"applications": {"1": "shop"}}))
 def test_stored_metadata_reveals_an_outdated_directory(given, why) -> None:
     reason = compared(**given).outdated_reason
     assert (reason.hint and why in reason.message) if why else reason is None
+
+
+@pytest.mark.parametrize("value", [INCLUDED, "off"])
+def test_turning_copies_off_is_synced_even_without_the_store(value: str) -> None:
+    origin = origin_at(1, version={INCLUDE: frozenset({EntryChange(1, value)})})
+    assert compared([], origin=origin, **OFF).is_synced is (value == INCLUDED)
+
+
+def test_directory_that_is_not_synced_has_no_conflicts() -> None:
+    version = {"backup.compress": frozenset({EntryChange(1, "a")})}
+    comparison = compared([], origin=Origin(version=version), **OFF)
+    vars(comparison)["update"] = Mock(merge=Merge(conflicts={"backup.compress"}))
+    assert comparison.conflicts == set()

@@ -73,13 +73,15 @@ class FakeRepository:
         """Save, and return the record that was added, if any."""
         before = {*self.store}
         comparison = compared(**given)
-        copy = Copy(comparison.directory.files, {}, "") if with_copy else None
+        copy = Copy(comparison.directory.files, {}, "a:/b") if with_copy else None
         with (
             patch.object(save, "store_of", lambda run: run and self.store),
             patch.object(Repository, "catalog", lambda _: self.catalog()),
         ):
-            save.save(self.run, comparison, observed, copy, **options)
-        return next((new for new in read(self.store) if new.path not in before), None)
+            path = save.save(self.run, comparison, observed, copy, **options)
+        added = next((new for new in read(self.store) if new.path not in before), None)
+        assert path == (added.path if added and added.record.encrypted else "")
+        return added
 
 
 def read(store: MemoryStore) -> list:
@@ -97,7 +99,7 @@ def test_copy_is_sealed_and_becomes_the_origin(origins) -> None:
         with_copy=True, files=OURS, store=[record(2, **hosts), FIRST]
     )
     expected = record(
-        3, OURS, parent=FIRST.path, encrypted="", version={}, **hosts
+        3, OURS, parent=FIRST.path, encrypted="", version={}, owner="a:/b", **hosts
     ).record
     assert copy.record == expected.model_copy(
         update={"encrypted": copy.record.encrypted}
@@ -132,6 +134,10 @@ REVOKED_THERE = {"store": [record(2, facts=REVOKED), FIRST]}
         "deployed CAs": (COPY | ROTATED_THERE | REPLACING, {"facts": FACTS}),
         "deployed, same CAs": (COPY | REVOKED_THERE | REPLACING, {"facts": REVOKED}),
         "copies are turned off": (COPY | OFF, {"ends_copies": True}),
+        "synced commits": (
+            COPY | {"origin": origin_at(1, commits={"c1"})},
+            {"commits": frozenset({"c1"})},
+        ),
         "origin was deleted": (
             COPY | {"origin": origin_at(5)},
             {"number": 6, "parent": path_of(5)},
@@ -265,3 +271,10 @@ def test_only_locked_members_are_observed(
         save, "read_trust", lambda run, names: run and names == ["etcd01"] and TRUST
     )
     assert save.observe_hosts(run, directory(files).config) == expected
+
+
+@pytest.mark.parametrize("ours", [FILES, FILES | {"pki/ours": b"conflict"}])
+def test_copy_with_files_that_the_directory_lacks_is_not_its_origin(origins, ours):
+    store = [record(2, OURS), FIRST]
+    assert FakeRepository().save(with_copy=True, files=ours, store=store)
+    assert not origins
