@@ -66,6 +66,7 @@ def test_secrets_and_local_files_are_not_stored(tmp_path: Path) -> None:
     write_files(tmp_path, stored | {f"pki/{name}": b"" for name in local})
     write_files(tmp_path, {"pki/notes": b"AGE-SECRET-KEY-1", "disk/key": b"linked"})
     (tmp_path / "pki/link").symlink_to("../disk")
+    (tmp_path / "pki/link-to-ssh").symlink_to("ssh")
     config = parse_config(text.decode(), tmp_path / "config.yaml")
     assert read_files(config) == stored | {"pki/link/key": b"linked"}
 
@@ -97,7 +98,7 @@ def test_files_must_fit_into_half_a_record(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr(module, "MAX_SIZE", 10)
     assert read_files(config) == FILES
     monkeypatch.setattr(module, "MAX_SIZE", 9)
-    with pytest.raises(OpsError):
+    with pytest.raises(OpsError, match="too large"):
         read_files(config)
 
 

@@ -1,5 +1,7 @@
 """How far back the records are read, and which of them are authentic."""
 
+from dataclasses import replace
+
 import pytest
 
 from etcdops.recovery.project_dir import history
@@ -108,6 +110,13 @@ def test_parent_is_recorded_or_the_previous_copy(store, parent) -> None:
         "no seal": [(copy(2, seals=""), False)],
         "older than the origin": [(copy(0, recipients="b"), True), (copy(2), True)],
         "same number as the origin": [(copy(1, rival=1), True)],
+        "rival of the origin removes a key": [
+            (copy(1, rival=1, recipients="b"), True),
+            (copy(2), False),
+        ],
+        "unsealed origin from 0.3.0": [
+            (replace(copy(1, seals=""), checksum="a"), True)
+        ],
         "added key": [(copy(2, recipients="ab"), True), (copy(3, seals="ba"), True)],
         "removed key": [(copy(2, recipients="b"), True), (copy(3), False)],
         "key added by a stranger": [

@@ -2,6 +2,7 @@
 
 import base64
 from dataclasses import replace
+from hashlib import sha256
 
 import pytest
 
@@ -116,3 +117,10 @@ def test_malformed_copy_is_rejected() -> None:
         records.decrypt(
             replace(FIRST, record=FIRST.record.model_copy(update=fields)), KEYS
         )
+
+
+def test_checksum_covers_the_first_line() -> None:
+    store = MemoryStore()
+    added = records.add_record(store, record(1).record, KEYS)
+    line = store[added.path].partition(b"\n")[0]
+    assert added.checksum == read(store)[0].checksum == sha256(line).hexdigest()
