@@ -4,10 +4,12 @@ from unittest.mock import Mock
 
 import pytest
 
-from etcdops.recovery.project_dir import records
+from etcdops.errors import OpsError
+from etcdops.recovery.project_dir import directory, records
 from etcdops.recovery.project_dir.comparison import INCLUDED
 from etcdops.recovery.project_dir.directory import Origin
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
+from etcdops.recovery.project_dir.update import RECIPIENTS
 from etcdops.recovery.project_dir.versions import INCLUDE, EntryChange, Merge
 from tests.support.builders.project_dirs import (
     FACTS,
@@ -259,3 +261,32 @@ def test_directory_that_is_not_synced_has_no_conflicts() -> None:
     comparison = compared([], origin=Origin(version=version), **OFF)
     vars(comparison)["update"] = Mock(merge=Merge(conflicts={"backup.compress"}))
     assert comparison.conflicts == set()
+
+
+@pytest.mark.parametrize(
+    ("is_conflict", "git_error", "is_returning", "expected"),
+    [
+        (True, "", False, True),
+        (True, "failed", False, False),
+        (True, "failed", True, True),
+        (False, "failed", True, False),
+    ],
+)
+def test_failing_git_stops_backups_only_for_a_returning_recipient(
+    is_conflict, git_error, is_returning, expected
+):
+    comparison = compared(keys=Keys("a", "ab"))
+    vars(comparison)["update"] = Mock(
+        merge=Merge(conflicts={RECIPIENTS} if is_conflict else set()),
+        git_error=git_error,
+        returning=lambda: {RECIPIENTS} if is_returning else set(),
+    )
+    assert comparison.has_removed_recipient is expected
+
+
+def test_unreadable_local_file_is_not_blamed_on_the_age_keys(monkeypatch) -> None:
+    comparison = compared(**newer())
+    del vars(comparison.directory)["files"]
+    monkeypatch.setattr(directory, "read_files", Mock(side_effect=OpsError("denied")))
+    with pytest.raises(OpsError, match="denied"):
+        comparison.stale_reason(is_attended=True)

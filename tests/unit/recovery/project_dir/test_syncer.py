@@ -2,6 +2,7 @@
 
 import shutil
 from contextlib import nullcontext, suppress
+from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
@@ -122,6 +123,12 @@ def test_checkpoint_stores_first_and_after_each_change(syncer, given, pushes) ->
             {LEVEL},
         ),
         "checkpoint": (FAILURE, CHANGING, False, {"members"}),
+        "applied, checkpoint": (
+            Outcome(is_in_effect=True, applied={LEVEL}),
+            CHANGING,
+            False,
+            {LEVEL, "members"},
+        ),
         "membership": (SUCCESS, {"policy": Sync.NEW_MEMBERS}, False, {"members"}),
         "failed membership": (FAILURE, {"policy": Sync.NEW_MEMBERS}, False, set()),
         "members are not checked": (SUCCESS, {}, True, set()),
@@ -180,6 +187,12 @@ BEFORE = {"files": COMPRESSED}  # the edit precedes the task
             BEFORE,
             Decisions({COMPRESS}),
         ),
+        "part of an entry": (
+            Outcome(written={f"{COMPRESS}.part"}),
+            {},
+            BEFORE,
+            Decisions({COMPRESS}, accepted={COMPRESS}),
+        ),
         "draft edited again": (
             Outcome(applied={COMPRESS}),
             {"_drafts": {COMPRESS}},
@@ -202,6 +215,12 @@ def test_task_decides_only_what_it_changed_itself(
 
 
 KEYLESS = {"files": NOTES, "store": [record(1, FILES, seals="")]}
+KEYLESS_COPY = {"store": [record(2, NOTES, seals=""), FIRST]}
+CLONE = {
+    "files": {"config.yaml": FILES["config.yaml"]},
+    "facts": PkiMetadata(),
+    "origin": Origin(),
+}
 SUPERSEDES = {"_supersedes_store": True}
 
 
@@ -210,6 +229,14 @@ SUPERSEDES = {"_supersedes_store": True}
     {
         "changed": ({}, {"files": NOTES}, True, FAILURE, True, ""),
         "new CAs": (SUPERSEDES, {}, True, SUCCESS, True, ""),
+        "forged copy": (
+            {},
+            {"store": [record(2, NOTES, seals="ca"), FIRST]},
+            False,
+            SUCCESS,
+            False,
+            "",
+        ),
         "failed rotation": (SUPERSEDES, {"files": NOTES}, True, FAILURE, False, ""),
         "second machine": ({}, KEYLESS, True, SUCCESS, False, "is not stored"),
         "second machine, no change": ({}, KEYLESS, False, ACTED, False, ""),
@@ -302,6 +329,22 @@ def test_task_that_sets_a_value_decides_its_conflict(syncer, given, is_stale) ->
     assert bool(syncer(**given)._stale_reason(compared(**CONFLICT))) is is_stale
 
 
+@cases(
+    "given, local, is_stale",
+    {
+        "second machine": ({"policy": Sync.LOCAL}, KEYLESS_COPY, False),
+        "second machine, on the hosts": ({}, KEYLESS_COPY, True),
+        "local task": ({"policy": Sync.LOCAL}, CONFLICT, True),
+        "new CAs": (SUPERSEDES, CONFLICT, False),
+        "clone": ({}, CLONE, True),
+        "clone, local task": ({"policy": Sync.LOCAL}, CLONE, False),
+        "clone, routine task": ({"policy": Sync.REPORTS_STALE}, CLONE, False),
+    },
+)
+def test_policy_decides_whether_a_directory_is_stale(syncer, given, local, is_stale):
+    assert bool(syncer(**given)._stale_reason(compared(**local))) is is_stale
+
+
 @pytest.mark.parametrize(
     ("stored", "answers"), [(FILES, "[mine/theirs/stop]"), ({}, "[mine/stop]")]
 )
@@ -330,6 +373,11 @@ def test_failed_routine_task_mentions_a_stale_directory_once(
         run.sync.stale = Reason("behind")
         raise OpsError(error)
     assert ("behind" in capsys.readouterr().err) is is_repeated
+
+
+def test_new_member_list_stays_deliberate(syncer) -> None:
+    comparison = replace(compared(), decisions=Decisions({"members"}))
+    assert syncer()._with_decisions(comparison, SUCCESS).decisions.made == {"members"}
 
 
 # With directories on disk
@@ -538,3 +586,55 @@ def test_hosts_are_observed_only_on_request(machines, monkeypatch, observes) -> 
     monkeypatch.setattr(save, "observe_hosts", lambda *_: {"timers": ("a",)})
     Syncer(machines.run("first"), Sync.DEFAULT, is_attended=True).push(**observes)
     assert bool(machines.stored("first").history.newest.timers) is bool(observes)
+
+
+def test_draft_that_the_hosts_already_have_adds_no_change(machines: Machines) -> None:
+    machines.configure("first", LEVEL, "warn")
+    machines.sync("second")
+    with machines.store_down():
+        for name in ("first", "second"):
+            machines.set(name, LEVEL, "debug")
+            machines.deploy(name)
+    first, second = (
+        machines.stored(name).directory.origin for name in ("first", "second")
+    )
+    assert first.version == second.version
+
+
+@pytest.mark.parametrize(
+    ("problem", "is_recorded"), [("", False), ("outage", True), ("conflict", True)]
+)
+def test_edit_is_recorded_before_the_task_only_if_necessary(
+    machines, problem, is_recorded
+):
+    machines.set("second", LAST, 3)
+    if problem == "conflict":
+        change(machines, "first", LAST, 4)
+        machines.sync("second", Sync.REPORTS_STALE)
+    syncer = Syncer(machines.run("second"), Sync.DEFAULT, is_attended=True)
+    with (
+        terminal("mine"),
+        machines.store_down() if problem == "outage" else nullcontext(),
+    ):
+        syncer.pull()
+    comparison = machines.stored("second")
+    known = comparison.directory.origin.version.get(LAST, frozenset())
+    assert (
+        any(change.author == comparison.directory.name for change in known)
+        is is_recorded
+    )
+
+
+def test_fetched_files_are_not_the_tasks_own_change(machines: Machines) -> None:
+    change(machines, "first", LAST, 4)
+    syncer = Syncer(machines.run("second"), Sync.DEFAULT, is_attended=True)
+    syncer.pull()
+    assert not syncer.has_changed
+
+
+def test_deployed_cas_replace_those_of_a_lost_directory(machines: Machines) -> None:
+    """The operator has renewed the peer CA manually, and kept no copy of the old one."""
+    with machines.task("first", Sync.DEPLOYS):
+        machines.write("first/pki/peer-ca.pem", certificate(1).decode())
+    stored = machines.stored("first")
+    assert stored.stored_facts.cas == stored.directory.facts.cas

@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import sys
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,6 +15,8 @@ from etcdops.pki import revocation
 from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.store.age_keys import AgeKeys
+from etcdops.tasks.init import adapt_config
+from etcdops.tasks.init.fetch import fetch_directory
 from tests.support.builders import keystore
 from tests.support.fakes.control_machines import Machines, change, push, refusal
 
@@ -221,3 +224,13 @@ def test_task_runs_with_standard_input_closed(machines: Machines) -> None:
         timeout=120,
     )
     assert machines.sync("second").config.backup.compress
+
+
+@pytest.mark.parametrize("options", [{}, {"ask": True}])
+def test_fetch_prompts_for_an_alias_only_on_request(machines, monkeypatch, options):
+    find_aliases = Mock(return_value={})
+    monkeypatch.setattr(adapt_config, "find_aliases", find_aliases)
+    identity = str(machines.root / "age.txt")
+    run = machines.run("second")
+    source = fetch_directory(run, machines.store.where, identity, "", "", **options)
+    assert source.is_update and find_aliases.call_args.kwargs == {"ask": bool(options)}

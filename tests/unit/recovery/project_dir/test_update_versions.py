@@ -1,5 +1,6 @@
 """What an update concludes from versions and Git, and what it gives the store."""
 
+import json
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -192,6 +193,7 @@ def test_revoked_application_is_not_fetched_again(tmp_path, revoked, is_lost) ->
 TRUSTING = FILES | {"pki/trusted/a.pem": b"a"}
 ROTATED = FILES | {"pki/ca.pem": b"new"}
 OTHER_CAS = {"copy": {"facts": PkiMetadata(cas=("new",))}}
+BOTH = public("ab")
 BOTH_KEYS = encrypted_for("ab")
 
 
@@ -221,6 +223,14 @@ BOTH_KEYS = encrypted_for("ab")
             {"past": [FILES, BOTH_KEYS], "copy": {"reader": "b"}},
             set(),
         ),
+        "the same, from the origin": (
+            {
+                "past": [FILES, BOTH_KEYS],
+                "origin": {"settings": {RECIPIENTS: json.dumps(BOTH)}},
+            }
+            | NO_STORE,
+            set(),
+        ),
         "recipients are unknown": (
             {"past": [FILES, BOTH_KEYS]} | NO_STORE,
             {RECIPIENTS},
@@ -246,6 +256,7 @@ def test_any_edit_is_undoable_until_git_moves(repository, before, now, ours, exp
 
 
 RENEWED = FILES | {"pki/ca.pem": b"b", KEY: b"b"}
+MANY = {f"pki/notes-{number}": b"" for number in range(200)}
 HALF = FILES | {"pki/ca.pem": b"b"}
 
 
@@ -254,6 +265,7 @@ HALF = FILES | {"pki/ca.pem": b"b"}
     {
         "interrupted update": ({"ours": HALF, "theirs": [RENEWED]}, {CAS}),
         "edited as well": ({"ours": HALF | {KEY: b"c"}, "theirs": [RENEWED]}, set()),
+        "among other files": ({"ours": HALF | MANY, "theirs": [RENEWED | MANY]}, {CAS}),
         "edited here only": ({"ours": HALF}, set()),
         "up to date": ({"ours": RENEWED, "theirs": [RENEWED]}, set()),
         "recorded here": (
@@ -290,6 +302,8 @@ def test_log_ends_at_a_synced_commit_and_skips_invalid_ones(repository, monkeypa
         Commit(settings(FILES), {}, False, False),
     ]
     assert len(plan(origin={"commits": {"d"}})._log) == 1
+    monkeypatch.setattr(update, "MAX_COMMITS", 3)
+    assert len(plan()._log) == 2
 
 
 CONFLICT = {"ours": NOTES, "theirs": [OTHER_NOTES]}
@@ -379,6 +393,11 @@ KNOWN = {"origin": {"settings": {VERSION: '"3.6.16"'}}}
         "draft accepted": (
             {"ours": DRAFT, "decisions": Decisions(accepted={VERSION})},
             DRAFT,
+            False,
+        ),
+        "last copy, draft": (
+            {"ours": edited("3.6.16", "3.6.17", OFF)} | NO_STORE,
+            None,
             False,
         ),
         "last copy": ({"ours": OFF | {"pki/notes": b"a"}}, OFF, False),
@@ -525,8 +544,17 @@ def test_copy_from_0_3_0_follows_its_parent() -> None:
 
 @pytest.mark.parametrize("checksum", ["", "a"])
 def test_versioned_copy_includes_the_changes_of_an_origin_from_0_3_0(checksum) -> None:
-    later = record(3, FILES, version=version_of(FILES))
+    later = record(3, FILES, version=version_of(COMPRESSED, FILES))
     history = History([later, record(2, NOTES), record(1, FILES, parent="")])
     project = directory(origin=origin_at(2, checksum=checksum))
     _, by_path = update._read_versions(project, history, KEYS)
     assert ("pki/notes" in by_path[later.path]) is (not checksum)
+    assert by_path[later.path][COMPRESS] >= later.record.version[COMPRESS]
+
+
+def test_own_version_has_no_incoming_change() -> None:
+    assert plan(NOTES, [OTHER_NOTES], past=[NOTES]).own_version == version_of(NOTES)
+
+
+def test_origin_of_a_new_copy_has_its_number() -> None:
+    assert update.origin_fields(record(5), FILES, directory().config)["number"] == 5
