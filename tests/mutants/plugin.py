@@ -80,7 +80,7 @@ class Trial:
                 os._exit(code)
 
     def _run(self) -> int:
-        # A mutant may overwrite or delete a relative path, so keep it out of the checkout.
+        # A mutant may overwrite or delete a relative path, so leave the checkout.
         os.chdir(self.directory.name)
         _discard_output()
         if self.mutant:

@@ -68,3 +68,8 @@ def test_invalid_combination_of_settings_is_not_written() -> None:
     shared = settings.shared(config_text("  compress: 7"), PATH)
     with pytest.raises(UsageError, match=r"config\.yaml.*compress"):
         settings.rewritten(config_text(), shared, b"ssh: {}", PATH)
+
+
+def test_unchanged_file_is_kept_even_if_it_is_invalid() -> None:
+    text = b"unknown: 1\n"
+    assert settings.rewritten(text, settings.shared(text, PATH), text, PATH) == text

@@ -16,6 +16,7 @@ from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.sync import Fingerprint, Syncer, syncing
 from etcdops.recovery.project_dir.versions import Decisions
+from etcdops.recovery.store.local import LocalStore
 from etcdops.remote.runs.outcome import Outcome
 from tests.support.builders.keystore import NOW
 from tests.support.builders.project_dirs import (
@@ -632,9 +633,25 @@ def test_fetched_files_are_not_the_tasks_own_change(machines: Machines) -> None:
     assert not syncer.has_changed
 
 
-def test_deployed_cas_replace_those_of_a_lost_directory(machines: Machines) -> None:
-    """The operator has renewed the peer CA manually, and kept no copy of the old one."""
+def test_ca_that_was_renewed_manually_replaces_the_stored_one(
+    machines: Machines,
+) -> None:
+    """The operator has replaced the peer CA manually, and deleted the old one."""
     with machines.task("first", Sync.DEPLOYS):
         machines.write("first/pki/peer-ca.pem", certificate(1).decode())
     stored = machines.stored("first")
     assert stored.stored_facts.cas == stored.directory.facts.cas
+
+
+def test_task_without_changes_waits_only_once_for_the_store(machines, monkeypatch):
+    files = Mock(side_effect=OpsError("down"))
+    monkeypatch.setattr(LocalStore, "files", files)
+    machines.sync("first")
+    assert files.call_count == 1
+
+
+def test_second_machine_is_told_that_its_change_stays_local(machines, capsys) -> None:
+    change(machines, "first", "backup.age.identity", None)
+    with machines.task("second", Sync.LOCAL):
+        machines.set("second", LAST, 3)
+    assert "this change is not stored" in capsys.readouterr().err

@@ -395,9 +395,12 @@ KNOWN = {"origin": {"settings": {VERSION: '"3.6.16"'}}}
             DRAFT,
             False,
         ),
-        "last copy, draft": (
-            {"ours": edited("3.6.16", "3.6.17", OFF)} | NO_STORE,
-            None,
+        "last copy, conflict": (
+            {
+                "ours": configured("  compress: false", include=False),
+                "theirs": [COMPRESSED],
+            },
+            configured("  compress: true", include=False),
             False,
         ),
         "last copy": ({"ours": OFF | {"pki/notes": b"a"}}, OFF, False),
@@ -558,3 +561,12 @@ def test_own_version_has_no_incoming_change() -> None:
 
 def test_origin_of_a_new_copy_has_its_number() -> None:
     assert update.origin_fields(record(5), FILES, directory().config)["number"] == 5
+
+
+def test_git_error_covers_the_queries_that_are_yet_to_come(repository, monkeypatch):
+    def fail(fake: FakeGit) -> str:
+        fake.error = "broken reflog"
+        return ""
+
+    monkeypatch.setattr(FakeGit, "position", property(fail))
+    assert "broken reflog" in plan().git_error

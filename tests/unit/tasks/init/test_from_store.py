@@ -10,6 +10,7 @@ from etcdops.pki.extra_cas import fingerprints_in
 from etcdops.recovery.project_dir.directory import Origin
 from etcdops.tasks.init import from_store
 from etcdops.tasks.init.from_store import StoredProject
+from etcdops.tolerated import printing
 from tests.support.builders.project_dirs import (
     FILES,
     FIRST,
@@ -207,3 +208,13 @@ def test_only_a_missing_or_sample_config_counts_as_absent(tmp_path, monkeypatch)
     assert from_store._existing_cluster_name(path) == "test"
     monkeypatch.setattr(from_store, "is_sample_config", config_text().__eq__)
     assert from_store.existing_config(path) is None
+
+
+def test_echo_shows_why_a_stored_config_is_invalid(monkeypatch) -> None:
+    monkeypatch.setattr(StoredProject, "keys", Keys())
+    lines = []
+    with printing(lines.append):
+        files = from_store._decrypt_files(
+            build_run(), record(2, configured("a: 1")), StoredProject({}, NOWHERE)
+        )
+    assert files is None and len(lines) == 1
