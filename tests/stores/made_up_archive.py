@@ -41,10 +41,10 @@ class Archive:
         run.now = lambda: NOW
         return run
 
-    def back_up(self, hours_ago: float) -> Manifest:
+    def back_up(self, hours_ago: float, **fields: Any) -> Manifest:
         source = self.directory / "snapshot"
         source.write_bytes(b"keys")
-        manifest = base(self.entry, hours_ago, data=b"keys")
+        manifest = base(self.entry, hours_ago, data=b"keys", **fields)
         with open_store(self.run.config) as store:
             return store.add(source, manifest, no_progress)
 

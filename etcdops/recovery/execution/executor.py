@@ -111,7 +111,7 @@ class Executor:
 
     def without_disputed(self) -> Executor:
         """Return an executor that treats the disputed backups as damaged."""
-        return replace(self, damage=self.damage | Damage(self.stored.listing.disputed))
+        return replace(self, damage=self.damage | Damage(self.stored.disputed))
 
     def plan(self, target: Target) -> Plan:
         """Return the best plan that avoids known damage, or raise ``PlanRefused``."""

@@ -67,16 +67,6 @@ class Listing:
         )
 
     @property
-    def disputed(self) -> dict[str, str]:
-        """Why a restore avoids each disputed backup, by the backup's name."""
-        return {
-            backup.name: f"{backup.name} differs from the data of other members, so it"
-            " is restored only by name"
-            for backup in self.backups
-            if backup.disputed
-        }
-
-    @property
     def unreadable_backups(self) -> list[RevisionTime]:
         """The times and revisions in the file names of the ``unreadable`` backups."""
         known = []
@@ -121,6 +111,16 @@ class Catalog:
             if backup.cluster == self.cluster and backup.cluster_id in self.timelines
         ]
         return sorted(own, key=by_age, reverse=True)
+
+    @property
+    def disputed(self) -> dict[str, str]:
+        """Why a restore avoids each disputed backup, by name and newest first."""
+        return {
+            backup.name: f"{backup.name} differs from the data of other members, so it"
+            " is restored only by name"
+            for backup in sorted(self.listing.backups, key=by_age, reverse=True)
+            if backup.disputed and backup.cluster_id in self.timelines
+        }
 
     @cached_property
     def own_files(self) -> dict[str, Manifest | ArchiveFile]:

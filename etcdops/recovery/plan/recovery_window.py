@@ -47,7 +47,9 @@ def gaps_in(spans: Sequence[Span]) -> list[Span]:
 
 def describe_window(spans: Sequence[Span]) -> str:
     if not spans:
-        return "the store has no WAL archive; only the hosts have the WAL"
+        return (
+            "the store has no usable WAL archive; only the hosts' WAL can be replayed"
+        )
     text = f"recovery window of the store: {show(spans[0][0])} to {show(spans[-1][1])}"
     gaps = [f"from {show(start)} to {show(end)}" for start, end in gaps_in(spans)]
     if len(gaps) > MAX_GAPS_SHOWN:

@@ -32,7 +32,6 @@ from etcdops.recovery.repository.unreadable_files import (
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.archive.file_names import WalPosition, is_stopped
 from etcdops.recovery.store.manifest import CLOCK_SKEW
-from etcdops.remote.cluster.compare_data import DIFFERS_HINT
 from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.time_args import show
 
@@ -111,7 +110,7 @@ class StoreHealth:
     @property
     def avoided(self) -> Damage:
         """The files that a restore does not use unless the operator names them."""
-        return self.damage | Damage(self.catalog.listing.disputed)
+        return self.damage | Damage(self.catalog.disputed)
 
     @cached_property
     def latest(self) -> Plan | PlanRefused:
@@ -199,13 +198,24 @@ class StoreHealth:
             yield from archive_problems
         yield from self.settings_reasons()
         yield from self.damage_reasons()
-        # A dispute makes no backup due, because the members may well differ again.
+        if self.dispute_reason:
+            yield self.dispute_reason
+
+    @property
+    def dispute_reason(self) -> Reason | None:
+        """The problem, if only a disputed backup keeps `restore latest` from working.
+
+        That makes no backup due, because the members may well differ again.
+        """
         latest = self.latest
-        is_incomplete = (
-            isinstance(latest, PlanRefused) and latest.kind == "stored-log-broken"
+        if not self.catalog.disputed or isinstance(latest, Plan):
+            return None
+        if latest.kind != "stored-log-broken" or self.backup_due_reason:
+            return None  # reported as a different problem
+        return Reason(
+            f"restore latest would be refused: {latest}",
+            "to compare the members: `inv check-data`; once they agree: `inv backup`",
         )
-        if is_incomplete and not self.backup_due_reason:
-            yield Reason(f"restore latest would be refused: {latest}", DIFFERS_HINT)
 
     def _archiver_reasons(
         self, settings: ContinuousSection, archive_problems: list[Reason]

@@ -175,7 +175,7 @@ def record_metrics(
 ) -> None:
     """Record the backup's time on the hosts that export metrics."""
     record(run, "backup", manifest.taken, names=exporting_members(views))
-    if catalog.history.chosen == [manifest.cluster_id]:
+    if catalog.history.chosen == [manifest.cluster_id] and not manifest.disputed:
         record_recovery_point(run, manifest.taken, exporting_members(views))
 
 

@@ -52,12 +52,13 @@ def list_(run: Run) -> None:
     repository = Repository(run)
     store = repository.store
     catalog = repository.catalog()
-    damage = repository.damage(catalog) | Damage(catalog.listing.disputed)
+    damage = repository.damage(catalog) | Damage(catalog.disputed)
     # Measuring lists more directories, whose cold files do not affect a restore.
     cold = [describe_cold_file(path, store.archived) for path in store.archived]
     total_size, wal_size = _measure_store(store)
     manifests = catalog.listing.backups
-    for warning in (*store.damaged, *undecryptable_backups(catalog).values(), *cold):
+    unusable = undecryptable_backups(catalog) | catalog.disputed
+    for warning in (*store.damaged, *unusable.values(), *cold):
         run.ui.warn(warning)
     # One command usually fixes all unreadable files, so show only the first hint.
     if hints := [denial.hint for denial in store.denied.values() if denial.hint]:

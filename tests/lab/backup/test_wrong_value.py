@@ -5,10 +5,11 @@ import pytest
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept, scheduled_backups
 from tests.support.cluster.adoption import unwrapped
-from tests.support.cluster.archiver import hinted
+from tests.support.cluster.archiver import ArchiverProcess, hinted
+from tests.support.cluster.directories import run_all
 from tests.support.cluster.hashes import hash_counts
 from tests.support.cluster.wrong_value import RIGHT, WRONG, change_byte
-from tests.support.hosts import NAMES, OLD, Hosts, Project
+from tests.support.hosts import NAMES, OLD, Hosts, Project, members
 from tests.support.phrases import phrase
 from tests.support.projects import NewProject
 
@@ -119,3 +120,42 @@ def test_test_restore_compares_with_a_member_other_than_the_source(
     ours.inv(*drill).failed(5, "etcd03", differs)
     upkeep = ours.inv("upkeep").failed(5)
     assert differs in unwrapped(upkeep.stdout + upkeep.stderr)
+
+
+def test_disputed_backup_is_not_reported_as_a_recovery_point(
+    project: NewProject, hosts: Hosts
+) -> None:
+    def recovery_point() -> int:
+        recorded = hosts.each(
+            "cat /var/lib/etcdops/recovery-point 2>/dev/null || echo 0"
+        )
+        return max(int(text.split()[0]) for text in recorded.values())
+
+    ours = project(
+        members=members(*NAMES[:2]),  # so that no majority can decide
+        backup={"continuous": {"keep": "7d", "every": "5s"}},
+        monitoring={"textfiles": "/var/tmp"},
+    )
+    run_all(ours, "deploy", "export-metrics")
+    ours.etcdctl("etcd01", f"put /balance {RIGHT}")
+    ours.inv("check-data").ok()  # commits the value to both databases
+    change_byte(hosts, "etcd02")
+    name = ours.inv("backup", "--json").ok().json()["name"]
+    assert recovery_point() == 0
+    assert name in unwrapped(ours.inv("snapshot.list").ok().stderr)
+    ours.inv("upkeep").failed(5)
+    ours.inv("restore", "latest", "--dry-run").failed(1, name)
+    status = ours.inv("status").failed(5, "restore latest would be refused")
+    assert recovery_point() == 0
+    with ArchiverProcess(ours) as archiver:
+        archiver.says(name)
+        stopped_at = recovery_point()
+        archiver.catches_up()
+        assert recovery_point() == stopped_at
+
+    ours.inv(*hinted(status.stderr, "check-data")).failed(5)
+    change_byte(hosts, "etcd02", WRONG, RIGHT)
+    for command in ("check-data", "backup(?! --)"):
+        ours.inv(*hinted(status.stderr, command)).ok()
+    assert recovery_point() > stopped_at
+    run_all(ours, "status", "restore latest --dry-run")

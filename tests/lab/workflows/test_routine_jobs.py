@@ -27,7 +27,9 @@ def test_backups_continue_around_a_manual_restart(
     try:
         for action, running in (("stop", NAMES[:2]), ("start", NAMES)):
             hosts.sh(NAMES[2], f"systemctl {action} etcd")
-            assert not ours.inv("backup", "--json").ok().json().get("disputed")
+            backup = ours.inv("backup", "--json").ok().json()
+            manifest = Path(backup["store"], f"{backup['name']}.json")
+            assert "disputed" not in manifest.read_text()
             hosts.each(f"rm -f {scheduled_backups.DIR}/*")
             scheduled_backups.one(hosts, running)
         assert ours.inv("upkeep", "--json").ok().json()["healthy"]

@@ -7,6 +7,7 @@ expired WAL.
 from datetime import timedelta
 
 from etcdops.config.settings import KeepSection
+from etcdops.errors import Unhealthy
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.coverage import Coverage, Damage
 from etcdops.recovery.repository.expire import effective_retention, expire
@@ -27,7 +28,8 @@ def maintain_archive(run: Run, sample: MemberSample) -> None:
 
     ``sample`` is the sample that was taken for the newest segment. If the store refuses
     a deletion, the backup and expiry are still attempted before ``DeletionRefused`` is
-    raised.
+    raised. Raise ``Unhealthy`` if the archive depends on a disputed backup, so that it
+    is not published as a recovery point.
     """
     id_ = sample.cluster_id
     repository = Repository(run, id_)
@@ -42,7 +44,10 @@ def maintain_archive(run: Run, sample: MemberSample) -> None:
     except DeletionRefused:
         _expire(repository)  # older files may no longer be locked
         raise
+    dispute = repository.health().dispute_reason  # before a deletion forces a listing
     _expire(repository)
+    if dispute:
+        raise Unhealthy(dispute.message, hint=dispute.hint)
 
 
 def _bundle(

@@ -194,3 +194,10 @@ def test_recovery_window_does_not_start_at_a_disputed_backup() -> None:
 def test_dispute_is_harmless_if_other_files_have_its_writes(files, confirmed) -> None:
     store = health(files, [base(20, 1, disputed=True), confirmed])
     assert store.document["revision"] == 30 and not [*store.reasons(None)]
+
+
+def test_disputes_of_other_clusters_are_not_named() -> None:
+    other = base(5, 0.5, disputed=True, cluster="other", cluster_id="c9")
+    ours = [base(entry, 9 - entry, disputed=True) for entry in (1, 2, 3, 4)]
+    (reason,) = health([], [other, *ours]).reasons(None)
+    assert other.name not in reason.message and ours[-1].name in reason.message

@@ -225,8 +225,19 @@ def test_unusable_file_is_rejected_before_the_backup(etcd, tmp_path, name, error
     assert (old.read_bytes(), stored(etcd)) == (b"old", [])
 
 
-@pytest.mark.parametrize("is_chosen", [False, True])
-def test_only_a_backup_of_the_chosen_timeline_is_a_recovery_point(etcd, is_chosen):
+@pytest.mark.parametrize(
+    ("is_chosen", "disputed"), [(False, False), (True, False), (True, True)]
+)
+def test_only_a_backup_that_is_the_latest_is_a_recovery_point(
+    etcd, monkeypatch, is_chosen, disputed
+):
+    take = new_backup.snapshot_cluster
+    monkeypatch.setattr(
+        new_backup,
+        "snapshot_cluster",
+        lambda *args: take(*args).model_copy(update={"disputed": disputed}),
+    )
+
     def record(machine, event, time, *_):
         recorded[machine.facts.name, event] = int(time)
 
@@ -236,7 +247,7 @@ def test_only_a_backup_of_the_chosen_timeline_is_a_recovery_point(etcd, is_chose
     store(etcd, 5, ID if is_chosen else "a")
     backup(etcd.run(), for_repair=True)
     time = Repository(etcd.run()).manifests()[0].taken.timestamp()
-    events = ["backup", "recovery-point"] if is_chosen else ["backup"]
+    events = ["backup", "recovery-point"] if is_chosen and not disputed else ["backup"]
     assert recorded == {("etcd02", event): time for event in events}
 
 

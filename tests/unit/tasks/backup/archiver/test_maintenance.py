@@ -7,7 +7,7 @@ from unittest.mock import Mock, call
 
 import pytest
 
-from etcdops.errors import OpsError
+from etcdops.errors import OpsError, Unhealthy
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.store.store import DeletionRefused
 from etcdops.tasks.backup.archiver import maintenance
@@ -47,6 +47,7 @@ def steps(monkeypatch: pytest.MonkeyPatch) -> Mock:
     """Replace the steps of a round of maintenance, and record the calls to them."""
     steps = Mock()
     repository = steps.repository
+    repository.health = lambda: Mock(dispute_reason=None)
     repository.writing = lambda: nullcontext(steps.store)
     opened = {(steps.run, steps.sample.cluster_id): repository}
     monkeypatch.setattr(maintenance, "Repository", lambda *args: opened[args])
@@ -92,3 +93,14 @@ def test_maintenance_expires_wal_but_no_backup(tmp_path: Path) -> None:
     remember.assert_called()
     assert archive.stored_entries() == {4, 5, 6, 7}
     assert len(repository.manifests()) == 2
+
+
+def test_maintenance_fails_while_the_only_base_is_disputed(tmp_path: Path) -> None:
+    archive = Archive(tmp_path, {})
+    disputed = archive.back_up(3, disputed=True)
+    archive.write(2)
+    with pytest.raises(Unhealthy, match=disputed.name) as error:
+        archive.maintain_archive()
+    assert "check-data" in error.value.hint
+    archive.back_up(1)
+    archive.maintain_archive()
