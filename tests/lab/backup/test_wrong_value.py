@@ -158,4 +158,5 @@ def test_disputed_backup_is_not_reported_as_a_recovery_point(
     for command in ("check-data", "backup(?! --)"):
         ours.inv(*hinted(status.stderr, command)).ok()
     assert recovery_point() > stopped_at
-    run_all(ours, "status", "restore latest --dry-run")
+    assert ours.inv("status", "--json").json()["recovery_point"]
+    ours.inv("restore", "latest", "--dry-run").ok()
