@@ -149,14 +149,13 @@ def test_disputed_backup_is_not_reported_as_a_recovery_point(
     assert recovery_point() == 0
     with ArchiverProcess(ours) as archiver:
         archiver.says(name)
-        stopped_at = recovery_point()
         archiver.catches_up()
-        assert recovery_point() == stopped_at
+        assert recovery_point() == 0
 
     ours.inv(*hinted(status.stderr, "check-data")).failed(5)
     change_byte(hosts, "etcd02", WRONG, RIGHT)
     for command in ("check-data", "backup(?! --)"):
         ours.inv(*hinted(status.stderr, command)).ok()
-    assert recovery_point() > stopped_at
+    assert recovery_point() > 0
     assert ours.inv("status", "--json").json()["recovery_point"]
     ours.inv("restore", "latest", "--dry-run").ok()

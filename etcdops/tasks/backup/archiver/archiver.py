@@ -106,6 +106,11 @@ class Archiver:
             self._fill_gaps(self.sample)
         return files
 
+    def disputed_backups(self) -> frozenset[str]:
+        """Return the names of the disputed backups in the most recent listing."""
+        assert self.sample
+        return frozenset(self._repository.catalog(self.sample.cluster_id).disputed)
+
     def record_recovery_point(self, newest: ArchiveFile) -> None:
         """Publish the time of ``newest`` in the metrics of the followed member."""
         try:

@@ -28,8 +28,8 @@ def maintain_archive(run: Run, sample: MemberSample) -> None:
 
     ``sample`` is the sample that was taken for the newest segment. If the store refuses
     a deletion, the backup and expiry are still attempted before ``DeletionRefused`` is
-    raised. Raise ``Unhealthy`` if the archive depends on a disputed backup, so that it
-    is not published as a recovery point.
+    raised. Raise ``Unhealthy`` instead if the archive depends on a disputed backup, so
+    that it is not published as a recovery point.
     """
     id_ = sample.cluster_id
     repository = Repository(run, id_)
@@ -42,12 +42,9 @@ def maintain_archive(run: Run, sample: MemberSample) -> None:
         with repository.writing() as store:
             _bundle(store, catalog, damage, sample)
     except DeletionRefused:
-        _expire(repository)  # older files may no longer be locked
+        _check_and_expire(repository)  # older files may no longer be locked
         raise
-    dispute = repository.health().dispute_reason  # before a deletion forces a listing
-    _expire(repository)
-    if dispute:
-        raise Unhealthy(dispute.message, hint=dispute.hint)
+    _check_and_expire(repository)
 
 
 def _bundle(
@@ -63,10 +60,11 @@ def _bundle(
     store.delete(*unfinished_paths(store.files(ARCHIVE_DIR), before))
 
 
-def _expire(repository: Repository) -> None:
-    repository.remember_window(repository.catalog())
+def _check_and_expire(repository: Repository) -> None:
+    health = repository.health()
+    repository.remember_window(health.catalog)
+    if dispute := health.dispute_reason:
+        raise Unhealthy(dispute.message, hint=dispute.hint)
     # An empty rule keeps all backups; other tasks are responsible for deleting them.
-    retention = effective_retention(
-        repository.run.config, repository.health(), KeepSection()
-    )
+    retention = effective_retention(repository.run.config, health, KeepSection())
     list(expire(repository, retention))

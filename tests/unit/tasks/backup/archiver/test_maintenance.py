@@ -47,11 +47,10 @@ def steps(monkeypatch: pytest.MonkeyPatch) -> Mock:
     """Replace the steps of a round of maintenance, and record the calls to them."""
     steps = Mock()
     repository = steps.repository
-    repository.health = lambda: Mock(dispute_reason=None)
     repository.writing = lambda: nullcontext(steps.store)
     opened = {(steps.run, steps.sample.cluster_id): repository}
     monkeypatch.setattr(maintenance, "Repository", lambda *args: opened[args])
-    for name in ("backup_due_reason", "back_up", "_bundle", "_expire"):
+    for name in ("backup_due_reason", "back_up", "_bundle", "_check_and_expire"):
         monkeypatch.setattr(maintenance, name, getattr(steps, name.lstrip("_")))
     return steps
 
@@ -77,7 +76,7 @@ def test_wal_expires_last_unless_bundling_has_failed(
         ),
         *[call.back_up(repository, sample)] * is_due,
         call.bundle(steps.store, catalog, damage, sample),
-        *[call.expire(repository)] * expires,
+        *[call.check_and_expire(repository)] * expires,
     ]
 
 
@@ -89,7 +88,7 @@ def test_maintenance_expires_wal_but_no_backup(tmp_path: Path) -> None:
     archive.write(5, 0)
     repository = Repository(archive.run, ID)
     repository.remember_window = remember = Mock(wraps=repository.remember_window)
-    maintenance._expire(repository)
+    maintenance._check_and_expire(repository)
     remember.assert_called()
     assert archive.stored_entries() == {4, 5, 6, 7}
     assert len(repository.manifests()) == 2
@@ -104,3 +103,17 @@ def test_maintenance_fails_while_the_only_base_is_disputed(tmp_path: Path) -> No
     assert "check-data" in error.value.hint
     archive.back_up(1)
     archive.maintain_archive()
+
+
+def test_refused_deletion_does_not_hide_a_dispute(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(maintenance, "_bundle", Mock(side_effect=DeletionRefused("no")))
+    archive = Archive(tmp_path, {})
+    disputed = archive.back_up(3, disputed=True)
+    archive.write(2)
+    with pytest.raises(Unhealthy, match=disputed.name):
+        archive.maintain_archive()
+    archive.back_up(1)
+    with pytest.raises(DeletionRefused):
+        archive.maintain_archive()
