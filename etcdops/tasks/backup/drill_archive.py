@@ -25,7 +25,8 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
     First read every segment. Then replay the WAL between two consecutive backups, and
     compare the resulting keys with the later one. That is ``snapshot`` itself, or else
     the last backup before it that the archive covers. If ``snapshot`` is the newest
-    backup, also replay to the end of the archive.
+    backup, also replay to the end of the archive. Like a restore, never replay from a
+    disputed backup.
 
     Return how far the replay got, for --json, or None if the snapshot has no manifest
     or the archive covers no suitable backup.
@@ -39,14 +40,18 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
     damaged = check_files(backups.repository, segments, executor.catalog)
     _refuse_damage([*damaged.values()])
     # Test only backups for the current age key; ``status`` reports the others.
-    bases = bases_for_current_key(executor.catalog, timeline.id)
+    bases = [
+        base
+        for base in bases_for_current_key(executor.catalog, timeline.id)
+        if not base.disputed or base.name == manifest.name
+    ]
     eligible_bases = [base for base in bases if base.taken <= manifest.taken]
     ranges = [wal for wal in ranges_of(segments, eligible_bases) if wal.bases]
     is_newest = eligible_bases == bases
     if not ranges:
         if segments and bases and is_newest:
             # Nothing can be replayed, but the planner refuses if later writes are lost.
-            executor.plan(Latest(timeline.id))
+            executor.without_disputed().plan(Latest(timeline.id))
         return None
     *earlier, later = ranges[-1].bases[-2:]
     result = {"from": later.name, "same_keys_as": None, "revision": later.revision}
@@ -82,6 +87,7 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
             compare(executor.plan(target))
         _refuse_skipped_files(executor)
     if is_newest:
+        executor = executor.without_disputed()
         with executor.attempt():
             replay_to_end(executor.plan(Latest(timeline.id)))
         _refuse_skipped_files(executor)
@@ -90,9 +96,10 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
 
 def _refuse_skipped_files(executor: Executor) -> None:
     """Fail if a file was unreadable, although a real restore would work around it."""
-    if executor.damage.reasons and executor.no_access:
+    reasons = executor.damage.without(executor.stored.disputed).reasons
+    if reasons and executor.no_access:
         raise executor.no_access
-    _refuse_damage(executor.damage.reasons)
+    _refuse_damage(reasons)
 
 
 def _refuse_damage(reasons: list[str]) -> None:

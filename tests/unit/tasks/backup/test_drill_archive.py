@@ -194,3 +194,32 @@ def test_files_for_a_previous_age_key_are_not_tested(store, tmp_path) -> None:
     store.archive(6, 7)
     expected = {"from": backup.name, "same_keys_as": None, "revision": 7}
     assert drilled(store, backup) == expected
+
+
+@pytest.mark.parametrize(("tested", "compared"), [(3, None), (7, 7)])
+def test_replay_skips_a_disputed_backup(store, tested, compared) -> None:
+    backups = {revision: store.back_up(revision) for revision in {3, tested}}
+    store.back_up(5, value=b"wrong", disputed=True)
+    store.archive(4, 9)
+    assert drilled(store, backups[tested]) == {
+        "from": backups[3].name,
+        "same_keys_as": compared and backups[compared].name,
+        "revision": 9,
+    }
+
+
+def test_disputed_backup_is_compared_with_the_replay_if_it_is_tested(store) -> None:
+    store.back_up(3)
+    store.archive(4, 9)
+    with pytest.raises(ReplayMismatch):
+        drilled(store, store.back_up(5, value=b"wrong", disputed=True))
+    backup = store.back_up(7, disputed=True)
+    assert drilled(store, backup)["same_keys_as"] == backup.name
+
+
+@pytest.mark.parametrize("segment", [(4, 9), (2, 2)])
+def test_archive_that_needs_a_disputed_backup_fails(store, segment) -> None:
+    backup = store.back_up(3, disputed=True)
+    store.archive(*segment)
+    with pytest.raises(Refused, match=backup.name):
+        drilled(store, backup)
