@@ -85,12 +85,11 @@ class Trial:
         _discard_output()
         if self.mutant:
             self.mutant.plant()
+        # pytest lists this directory for each tmp_path, so do not let it grow.
+        config = next(iter(self.baseline.seconds)).config
+        config._tmp_path_factory._basetemp = Path.cwd()
         for index, test in enumerate(self.tests):
             self.progress[:] = index.to_bytes(4)
-            # pytest lists this directory for each tmp_path, so do not let it grow.
-            test.config._tmp_path_factory._basetemp = Path(
-                self.directory.name
-            ).resolve()
             if not _passes(test, self.baseline.seconds[test]):
                 return CAUGHT
         return SURVIVED

@@ -112,7 +112,7 @@ class Catalog:
         ]
         return sorted(own, key=by_age, reverse=True)
 
-    @property
+    @cached_property
     def disputed(self) -> dict[str, str]:
         """Why a restore avoids each disputed backup, by name and newest first."""
         return {

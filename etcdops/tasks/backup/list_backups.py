@@ -19,7 +19,6 @@ from etcdops.recovery.plan.recovery_window import (
     earliest_restore_time,
     gaps_in,
     stored_spans,
-    stored_window,
     window_document,
 )
 from etcdops.recovery.plan.timeline_record import TIMELINES_DIR
@@ -51,8 +50,8 @@ def list_(run: Run) -> None:
     now = datetime.now(UTC)
     repository = Repository(run)
     store = repository.store
-    catalog = repository.catalog()
-    damage = repository.damage(catalog) | Damage(catalog.disputed)
+    health = repository.health()
+    catalog, damage = health.catalog, health.avoided
     # Measuring lists more directories, whose cold files do not affect a restore.
     cold = [describe_cold_file(path, store.archived) for path in store.archived]
     total_size, wal_size = _measure_store(store)
@@ -66,7 +65,7 @@ def list_(run: Run) -> None:
     own_names = {
         backup.name for timeline in catalog.followed for backup in timeline.backups
     }
-    window = stored_window(catalog, damage)
+    window = health.window
     backups = [
         {
             **manifest.fields(),
