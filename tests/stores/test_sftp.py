@@ -320,6 +320,21 @@ def test_unfinished_files_are_deleted_after_a_day(
     }
 
 
+def test_unfinished_file_that_cannot_be_deleted_does_not_prevent_a_backup(
+    sandbox: SshSandbox, tmp_path: Path
+) -> None:
+    directory = sandbox.directory / "backups"
+    directory.mkdir()
+    unfinished = directory / "prod-20261120T194924Z-r5.db.part"
+    unfinished.touch()
+    os.utime(unfinished, (0, 0))
+    store = store_on(sandbox, sandbox.sshd(f"{SUBSYSTEM} -P remove"), str(directory))
+    manifest = make(tmp_path / "source")
+    store.add(tmp_path / "source", manifest, no_progress)
+    assert store.files().keys() == {manifest.file, manifest.document, unfinished.name}
+    store.close()
+
+
 @pytest.mark.parametrize(
     "options", [(SUBSYSTEM,), SFTP_ONLY], ids=["shell", "sftp only"]
 )

@@ -119,9 +119,11 @@ class SftpStore(Store):
             and FILE_NAME.fullmatch(name.removesuffix(".part"))
             and file.written < time.time() - ABANDONED_AFTER
         ]
+        with tolerate(DeletionRefused):  # they are not in the way of this backup
+            self.delete(*unfinished)
         # A scheduled backup keeps its name when it is uploaded again, so remove any
         # files that a killed run left under that name.
-        self.delete(*unfinished, *(name for name in leftovers if name in files))
+        self.delete(*(name for name in leftovers if name in files))
         document = manifest.dump()
         try:
             chunks = verified_chunks(read_chunks(source), manifest, progress)

@@ -132,11 +132,10 @@ class FollowLoop:
                 files = archiver.copy()
                 assert archiver.sample
                 self._notifications.stored(_describe_progress(files[-1]))
-                disputed = archiver.disputed_backups()
-                self._maintenance.start_if_due(archiver.sample, files, disputed)
+                self._maintenance.start_if_due(archiver.sample, files)
                 with closing(self._run):
                     self._poller.push()
-                if self._maintenance.is_archive_usable(disputed):
+                if not self._maintenance.has_failed:  # or a backup may be missing
                     archiver.record_recovery_point(files[-1])
                 # A failure may mean that an update has moved a script.
                 may_be_updated = (
@@ -220,35 +219,21 @@ class MaintenanceRunner:
     _due: float = 0.0
     _size: int = 0
     _release: tuple[str, str] = ("", "")
-    _checking: frozenset[str] = frozenset()  # disputed backups when the last run began
-    _checked: frozenset[str] = frozenset()  # the same for the last run that has ended
 
     @property
     def is_running(self) -> bool:
         return self._running is not None and not self._running.done()
 
-    def is_archive_usable(self, disputed: frozenset[str]) -> bool:
-        """Return whether the archive may be published as a recovery point.
-
-        After a failure, its base backup may be missing. It may also depend on a
-        ``disputed`` backup that no run has checked yet.
-        """
-        return not self.has_failed and disputed <= self._checked
-
-    def start_if_due(
-        self, sample: MemberSample, stored: list[ArchiveFile], disputed: frozenset[str]
-    ) -> None:
+    def start_if_due(self, sample: MemberSample, stored: list[ArchiveFile]) -> None:
         self._size += sum(file.size for file in stored)
         if self._running and self._running.done():
             self._handle_result(self._running.exception())
         release = (sample.cluster_id, sample.status.version)
         is_due = boot_time_seconds() >= self._due or self._size >= MAINTENANCE_BYTES
-        has_changed = release != self._release or disputed != self._checking
-        if not self._running and (is_due or has_changed):
+        if not self._running and (is_due or release != self._release):
             self._due = boot_time_seconds() + MAINTENANCE_INTERVAL
             self._size = 0
             self._release = release
-            self._checking = disputed
             self._running = in_background(lambda: self._maintain(sample))
 
     def _maintain(self, sample: MemberSample) -> None:
@@ -258,7 +243,6 @@ class MaintenanceRunner:
 
     def _handle_result(self, error: BaseException | None) -> None:
         self._running = None
-        self._checked = self._checking
         gc.collect()
         self.notifications.maintenance_finished(_as_ops_error(error) if error else None)
         self.has_failed = bool(error) and not isinstance(error, DeletionRefused)

@@ -1,7 +1,6 @@
 """Notifications from backup --follow, and how upkeep treats the WAL archive."""
 
 import signal
-from concurrent.futures import Future
 from contextlib import nullcontext, suppress
 from datetime import timedelta
 from pathlib import Path
@@ -187,32 +186,3 @@ def test_upkeep_archives_entries_missing_from_the_store(
     store = health(files, [base(1, 1, **id_)])
     state = look({"backup": {"continuous": {"keep": "7d"}}}, {"store_health": store})
     assert bool(archiving_due(state)) is is_due
-
-
-@pytest.mark.parametrize(
-    ("error", "is_usable"),
-    [(None, True), (DeletionRefused("no"), True), (Unhealthy("disputed"), False)],
-)
-def test_archive_is_not_usable_until_maintenance_has_checked_a_disputed_backup(
-    monkeypatch: pytest.MonkeyPatch, error, is_usable
-) -> None:
-    runs = []
-
-    def start(work):
-        runs.append(Future())
-        return runs[-1]
-
-    def tick(*names: str) -> bool:
-        maintenance.start_if_due(sample, [], frozenset(names))
-        return maintenance.is_archive_usable(frozenset(names))
-
-    monkeypatch.setattr(follow, "in_background", start)
-    monkeypatch.setattr(follow, "gc", Mock())
-    maintenance, sample = follow.MaintenanceRunner(Mock(), Mock()), Mock()
-    assert tick()
-    assert not tick("b1")
-    runs[0].set_result(None)  # it began before the backup was stored
-    assert not tick("b1")
-    runs[1].set_exception(error) if error else runs[1].set_result(None)
-    assert tick("b1") is is_usable
-    assert len(runs) == 2
