@@ -83,6 +83,7 @@ class Archiver:
         self._next_backup = 0.0
         self._next_listing = 0.0
         self._listed: set[str] = set()
+        self._bypassed: set[str] = set()  # disputed backups that no restore needs
         self._next_gap_check = 0.0
         self._next_fill: dict[int, float] = {}  # keyed by the entry before the gap
 
@@ -106,13 +107,10 @@ class Archiver:
             self._fill_gaps(self.sample)
         return files
 
-    def disputed_backups(self) -> frozenset[str]:
-        """Return the names of the disputed backups in the most recent listing."""
-        assert self.sample
-        return frozenset(self._repository.catalog(self.sample.cluster_id).disputed)
-
     def record_recovery_point(self, newest: ArchiveFile) -> None:
         """Publish the time of ``newest`` in the metrics of the followed member."""
+        if self._is_blocked_by_dispute(newest.cluster_id):
+            return
         try:
             if self._tail:
                 limit = recovery_point_objective(self._run.config)
@@ -120,6 +118,16 @@ class Archiver:
         except HostError as error:  # the next ``copy`` tries another member
             report_tolerated(error)
             self._drop_member()
+
+    def _is_blocked_by_dispute(self, id_: str) -> bool:
+        """Return whether there is a disputed backup that a restore cannot bypass."""
+        disputed = set(self._repository.catalog(id_).disputed)
+        if disputed - self._bypassed:
+            # List the store again, because the cached listing lacks the latest WAL.
+            if not Repository(self._run, id_, self._store).health().recovery_time:
+                return True
+            self._bypassed = disputed
+        return False
 
     def resume(self, run: Run, store: Store) -> None:
         """Continue with new connections after ``close``."""

@@ -547,3 +547,19 @@ def test_archive_does_not_start_at_a_backup_that_is_ahead(cluster: Cluster) -> N
     cluster.member(1, committed(1, 8), 8)
     (segment,) = cluster.archiver().copy()
     assert segment.first == 9
+
+
+@pytest.mark.parametrize(("entry", "is_published"), [(3, True), (5, False)])
+def test_recovery_point_is_published_only_if_no_disputed_backup_is_needed(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, entry: int, is_published: bool
+) -> None:
+    """The archive has a gap after entry 3 unless the backup has that entry."""
+    monkeypatch.setattr(RemoteWal, "record_recovery_point", publish := Mock())
+    cluster.member(1, committed(1, 3), 3)
+    cluster.archiver().copy()
+    cluster.back_up(entry, disputed=True)
+    cluster.member(1, [snapshot(entry), *committed(entry + 1, 7)], 7)
+    archiver = cluster.archiver()
+    for _ in range(2):
+        archiver.record_recovery_point(archiver.copy()[-1])
+    assert publish.call_count == 2 * is_published
