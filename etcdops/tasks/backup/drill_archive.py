@@ -34,7 +34,7 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
     manifest = snapshot.manifest
     if not manifest:
         return None
-    executor = Executor.of_store(backups, manifest.cluster_id)
+    executor = Executor.of_store(backups, manifest.cluster_id).without_disputed()
     timeline = executor.catalog.timeline(manifest.cluster_id)
     segments = [file for file in timeline.archive if file.kind != STOP]
     damaged = check_files(backups.repository, segments, executor.catalog)
@@ -46,18 +46,26 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
         if not base.disputed or base.name == manifest.name
     ]
     eligible_bases = [base for base in bases if base.taken <= manifest.taken]
-    ranges = [wal for wal in ranges_of(segments, eligible_bases) if wal.bases]
+    ranges = [
+        wal
+        for wal in ranges_of(segments, eligible_bases)
+        if not all(base.disputed for base in wal.bases)
+    ]
     is_newest = eligible_bases == bases
     if not ranges:
         if segments and bases and is_newest:
             # Nothing can be replayed, but the planner refuses if later writes are lost.
-            executor.without_disputed().plan(Latest(timeline.id))
+            executor.plan(Latest(timeline.id))
         return None
     *earlier, later = ranges[-1].bases[-2:]
     result = {"from": later.name, "same_keys_as": None, "revision": later.revision}
 
     def compare(plan: Plan) -> None:
-        second = executor.snapshot_after(only_later, later.revision)
+        second = (
+            snapshot  # the replay shows whether its data is right
+            if later.disputed
+            else executor.snapshot_after(only_later, later.revision)
+        )
         replay = PlanReplay(executor, plan, second)
 
         def work(wal: WalReplay[EtcdReplayer]) -> None:
@@ -87,7 +95,6 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
             compare(executor.plan(target))
         _refuse_skipped_files(executor)
     if is_newest:
-        executor = executor.without_disputed()
         with executor.attempt():
             replay_to_end(executor.plan(Latest(timeline.id)))
         _refuse_skipped_files(executor)

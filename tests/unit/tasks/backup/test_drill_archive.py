@@ -223,3 +223,10 @@ def test_archive_that_needs_a_disputed_backup_fails(store, segment) -> None:
     store.archive(*segment)
     with pytest.raises(Refused, match=backup.name):
         drilled(store, backup)
+
+
+def test_earlier_disputed_backup_is_not_reported_as_a_start(store) -> None:
+    backup = store.back_up(3, disputed=True)
+    store.back_up(5)
+    store.archive(4, 9)
+    assert drilled(store, backup) is None
