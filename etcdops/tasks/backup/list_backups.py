@@ -51,7 +51,8 @@ def list_(run: Run) -> None:
     repository = Repository(run)
     store = repository.store
     health = repository.health()
-    catalog, damage = health.catalog, health.avoided
+    catalog = health.catalog
+    damage = health.avoided
     # Measuring lists more directories, whose cold files do not affect a restore.
     cold = [describe_cold_file(path, store.archived) for path in store.archived]
     total_size, wal_size = _measure_store(store)
