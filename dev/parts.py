@@ -20,7 +20,7 @@ SECONDS_FILE = ROOT / "tests" / "seconds.json"
 PARTS = 64
 MAX_PART_SECONDS = 8 * 60
 # --part=commit uses smaller parts, because CI has to run the other tiers too.
-COMMIT_PARTS = 96
+COMMIT_PARTS = 192
 # Each worker has its own hosts, and a test on real hosts spends half its time waiting.
 # Four workers would overload two cores, causing etcd election timeouts.
 WORKERS = 3
@@ -43,7 +43,7 @@ class Part:
     @classmethod
     def parse(cls, text: str) -> Part:
         """Parse text such as 2/8; raise ``UsageError`` if it is invalid."""
-        match = re.fullmatch(r"([0-9]{1,2})/([0-9]{1,2})", text)
+        match = re.fullmatch(r"([0-9]{1,3})/([0-9]{1,3})", text)
         if not match or not 1 <= int(match[1]) <= int(match[2]):
             raise UsageError(
                 f"there is no part '{text}'",

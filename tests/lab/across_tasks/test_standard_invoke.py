@@ -3,10 +3,13 @@
 import re
 from functools import partial
 
+import pytest
+
 from tests.support.hosts import NAMES, Hosts, Project
 from tests.support.standard_invoke import documented_tasks_file, invoke
 
 
+@pytest.mark.slow
 def test_dry_flag_rolling_tasks_and_custom_task_work(
     ready_made: Project, hosts: Hosts
 ) -> None:

@@ -79,6 +79,7 @@ def assert_named(done, hint="Wants="):
     assert {*re.findall(r"test-\w+", line)} == {*ALL}
 
 
+@pytest.mark.slow
 def test_tasks_name_dependents_and_leave_them_running(single, bare):
     ours = single
     add_services(bare)

@@ -63,6 +63,7 @@ def both_run(pids: str) -> bool:
     return len(pids.split()) == 2
 
 
+@pytest.mark.slow
 def test_kubeadm_etcd_is_backed_up_restored_and_migrated(
     control_plane: Project, hosts: Hosts
 ) -> None:

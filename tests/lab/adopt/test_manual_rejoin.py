@@ -58,6 +58,7 @@ def rejoin_etcd01(hosts: Hosts) -> None:
     hosts.sh("etcd01", f"echo '{printed}' >>{CONF}; systemctl start etcd")
 
 
+@pytest.mark.slow
 def test_split_is_named_from_any_host_and_the_advice_repairs_it(
     unstarted: Project, hosts: Hosts
 ) -> None:

@@ -134,6 +134,7 @@ def killed(project: Project, held: Held, program: str) -> None:
     killed_at(project, held, program, run)
 
 
+@pytest.mark.slow
 def test_rotation_replaces_both_cas_without_losing_writes(
     cluster: Project, hosts: Hosts, tmp_path: Path
 ) -> None:

@@ -145,6 +145,7 @@ def plain(project: NewProject) -> Project:
     return new
 
 
+@pytest.mark.slow
 def test_enable_tls_loses_no_writes(plain: Project, hosts: Hosts) -> None:
     before = identity(plain)
     with Writer(plain, BOTH) as writer:

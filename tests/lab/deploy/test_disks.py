@@ -13,6 +13,7 @@ from tests.support.phrases import phrase
 from tests.support.projects import NewProject
 
 
+@pytest.mark.slow
 def test_separate_disks_work_from_the_first_deploy(
     project: NewProject, hosts: Hosts, disks: None
 ) -> None:

@@ -104,6 +104,7 @@ def firewall_of_init(project: Project) -> object:
     return load_config(home / "config.yaml").model_dump()["firewall"]
 
 
+@pytest.mark.slow
 def test_guide_steps_work_with_firewalld(new: Project, hosts: Hosts) -> None:
     new.inv("deploy").failed(3, f"ssh all '{INSTALL_TAR}'")
     assert "missing-programs" in new.refusal_kinds()

@@ -21,6 +21,7 @@ def data_dir(hosts: Hosts) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("data_dir")
+@pytest.mark.slow
 def test_recommended_steps_work(project: NewProject, hosts: Hosts) -> None:
     ours = project(members=members()[:1])
     ours.inv("deploy").ok()

@@ -49,6 +49,7 @@ def moving(project: NewProject, hosts: Hosts) -> Iterator[NewProject]:
     hosts.sh("etcd03", f"ip address add {FURTHER}", check=False)
 
 
+@pytest.mark.slow
 def test_member_moves_with_its_data(moving: NewProject, hosts: Hosts) -> None:
     ours = moving()
     ids, inode = (

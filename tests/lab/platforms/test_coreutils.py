@@ -45,6 +45,7 @@ def two(hosts: Hosts) -> Iterator[list[dict[str, Any]]]:
         yield members[3:]
 
 
+@pytest.mark.slow
 def test_main_tasks_work_with_uutils_and_sudo_rs(
     hosts: Hosts, two: list[dict[str, Any]], tmp_path: Path
 ) -> None:

@@ -13,6 +13,7 @@ OTHERS = ("etcd01", "etcd02")
 MISSING_WRITES = phrase("writes are missing")
 
 
+@pytest.mark.slow
 def test_member_with_the_only_copy_of_writes_is_protected(
     cluster: Project, hosts: Hosts
 ) -> None:

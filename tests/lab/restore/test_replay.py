@@ -60,6 +60,7 @@ def text(encoded: str) -> str:
     return base64.b64decode(encoded).decode()
 
 
+@pytest.mark.slow
 def test_compacted_revision_is_restored_from_a_scheduled_backup(
     with_store: Project, hosts: Hosts
 ) -> None:

@@ -56,6 +56,7 @@ def back_to(project: Project) -> str:
     return str(project.inv("status", "--json").json()["back_to"])
 
 
+@pytest.mark.slow
 def test_keys_deleted_before_a_recovery_can_be_restored(
     project: NewProject, hosts: Hosts
 ) -> None:

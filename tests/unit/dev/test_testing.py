@@ -293,7 +293,7 @@ def test_gate_runs_its_slow_tests_in_parallel_once_ci_has_passed(
     assert testing.test(run, "", "", gate=True) == ci_code
     wait_for.assert_called_once_with([ROOT / ".ci/run"])
     paths = [f"tests/{path}" for path in testing.GATE.tiers]
-    assert all((ROOT / path).exists() for path in paths)
+    assert all((ROOT / path.partition("::")[0]).exists() for path in paths)
     expected = [*paths, "-m", IS_SLOW, *PARALLEL_OPTIONS]
     assert fake.calls == ([] if ci_code else [expected])
 
