@@ -6,6 +6,7 @@ from typing import Any
 from etcdops.errors import Refused
 from etcdops.recovery.execution.executor import Executor
 from etcdops.recovery.execution.plan_replay import PlanReplay, witness_of
+from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.planner import Plan
 from etcdops.recovery.plan.recovery_target import AtPoint, RecoveryPoint
 from etcdops.recovery.replay.etcd_replayer import EtcdReplayer
@@ -16,7 +17,8 @@ from etcdops.recovery.repository.store_health import REPAIR_HINT
 from etcdops.recovery.repository.unreadable_files import bases_for_current_key
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_ref import Latest
-from etcdops.recovery.store.archive.file_names import STOP, ranges_of
+from etcdops.recovery.store.archive.file_names import STOP, ArchiveFile, ranges_of
+from etcdops.recovery.store.manifest import Manifest
 
 
 def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None:
@@ -39,25 +41,16 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
     segments = [file for file in timeline.archive if file.kind != STOP]
     damaged = check_files(backups.repository, segments, executor.catalog)
     _refuse_damage([*damaged.values()])
-    # Test only backups for the current age key; ``status`` reports the others.
-    bases = [
-        base
-        for base in bases_for_current_key(executor.catalog, timeline.id)
-        if not base.disputed or base.name == manifest.name
-    ]
+    bases = _testable_bases(executor.catalog, manifest)
     eligible_bases = [base for base in bases if base.taken <= manifest.taken]
-    ranges = [
-        wal
-        for wal in ranges_of(segments, eligible_bases)
-        if not all(base.disputed for base in wal.bases)
-    ]
     is_newest = eligible_bases == bases
-    if not ranges:
+    covered = _last_covered(segments, eligible_bases)
+    if not covered:
         if segments and bases and is_newest:
             # Nothing can be replayed, but the planner refuses if later writes are lost.
             executor.plan(Latest(timeline.id))
         return None
-    *earlier, later = ranges[-1].bases[-2:]
+    *earlier, later = covered[-2:]
     result = {"from": later.name, "same_keys_as": None, "revision": later.revision}
 
     def compare(plan: Plan) -> None:
@@ -99,6 +92,26 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
             replay_to_end(executor.plan(Latest(timeline.id)))
         _refuse_skipped_files(executor)
     return result
+
+
+def _testable_bases(catalog: Catalog, tested: Manifest) -> list[Manifest]:
+    """Return the undisputed bases for the current age key, and ``tested`` itself.
+
+    ``status`` reports the backups for other keys.
+    """
+    return [
+        base
+        for base in bases_for_current_key(catalog, tested.cluster_id)
+        if not base.disputed or base.name == tested.name
+    ]
+
+
+def _last_covered(segments: list[ArchiveFile], bases: list[Manifest]) -> list[Manifest]:
+    """Return the bases in the last gapless range that a replay can start in."""
+    for wal in reversed(ranges_of(segments, bases)):
+        if not all(base.disputed for base in wal.bases):
+            return list(wal.bases)
+    return []
 
 
 def _refuse_skipped_files(executor: Executor) -> None:

@@ -29,7 +29,7 @@ def maintain_archive(run: Run, sample: MemberSample) -> None:
     ``sample`` is the sample that was taken for the newest segment. If the store refuses
     a deletion, the backup and expiry are still attempted before ``DeletionRefused`` is
     raised. Raise ``Unhealthy`` instead if the archive depends on a disputed backup, so
-    that it is not published as a recovery point.
+    that the operator is notified.
     """
     id_ = sample.cluster_id
     repository = Repository(run, id_)
