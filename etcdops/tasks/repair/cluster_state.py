@@ -17,16 +17,18 @@ class RestoreSource:
     """What a restore would start from.
 
     Attributes:
-        name: The argument for the restore task, or '' if there is no backup.
+        name: The arguments for the restore task, or '' if there is no backup.
         end: The time of the last write that it has, if known.
         obstacle: What the operator must correct first, such as an unreadable store.
         size: The size of the newest backup in bytes, or 0 if there is none.
+        label: What the operator should know about this choice.
     """
 
     name: str = "latest"
     end: str = ""
     obstacle: Reason | None = None
     size: int = 0
+    label: str = ""
 
 
 @dataclass(frozen=True)

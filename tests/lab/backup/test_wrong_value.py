@@ -5,9 +5,11 @@ import pytest
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept, scheduled_backups
 from tests.support.cluster.adoption import unwrapped
+from tests.support.cluster.advice import expected_route
 from tests.support.cluster.archiver import ArchiverProcess, hinted
 from tests.support.cluster.directories import run_all
 from tests.support.cluster.hashes import hash_counts
+from tests.support.cluster.repair import Outage
 from tests.support.cluster.wrong_value import RIGHT, WRONG, change_byte
 from tests.support.hosts import NAMES, OLD, Hosts, Project, members
 from tests.support.phrases import phrase
@@ -159,3 +161,29 @@ def test_disputed_backup_is_not_reported_as_a_recovery_point(
     assert recovery_point() > 0
     assert ours.inv("status", "--json").json()["recovery_point"]
     ours.inv("restore", "latest", "--dry-run").ok()
+
+
+@pytest.mark.parametrize("has_older_backup", [True, False])
+def test_repair_plan_restores_despite_a_disputed_backup(
+    project: NewProject, hosts: Hosts, has_older_backup: bool
+) -> None:
+    ours = project(members=members(*NAMES[:2]))  # so that no majority can decide
+    ours.inv("deploy").ok()
+    ours.etcdctl("etcd01", f"put /balance {RIGHT}")
+    if has_older_backup:
+        ours.inv("backup").ok()
+    ours.etcdctl("etcd01", "put /later 1")
+    ours.inv("check-data").ok()  # commits the values to both databases
+    change_byte(hosts, "etcd02")
+    name = ours.inv("backup", "--json").ok().json()["name"]
+
+    outage = Outage(ours)
+    outage.cause("empty", "empty")
+    _, steps = expected_route(outage.plan())
+    assert name in steps[-1]
+    assert outage.follow(steps) == ["restore"]
+    keys = kept.keys(ours, "etcd02")
+    if has_older_backup:
+        assert keys["/balance"] == RIGHT and "/later" not in keys
+    else:
+        assert "/later" in keys

@@ -25,6 +25,7 @@ from etcdops.formats.etcd.why_down import CORRECT_ERROR, FREE_SPACE, Cause, Faul
 from etcdops.host_results import HostResults
 from etcdops.output.markup import TaskHint
 from etcdops.recovery.lost_writes import rollback
+from etcdops.recovery.plan.coverage import Damage
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE, HostSchedule
 from etcdops.remote.runs.time_args import show
 from etcdops.tasks.monitoring.expiry import CA_HINT
@@ -535,15 +536,57 @@ SOURCES = {
 }
 
 
-@pytest.mark.parametrize(("stored", "on_host", "source"), SOURCES.values(), ids=SOURCES)
-def test_restore_uses_the_newest_backup(stored, on_host, source) -> None:
+def restore_source(stored, on_host) -> RestoreSource:
     schedule = HostSchedule(HOUR, HOUR, True, False, on_host, HOUR, "", ())
     situation = SimpleNamespace(
         store=health([], stored, running=""),
         store_error=None,
         views=HostResults({"etcd01": replace(EMPTY, probed={SCHEDULE: schedule})}),
     )
-    assert verdict._restore_source(situation) == source
+    return verdict._restore_source(situation)
+
+
+@pytest.mark.parametrize(("stored", "on_host", "source"), SOURCES.values(), ids=SOURCES)
+def test_restore_uses_the_newest_backup(stored, on_host, source) -> None:
+    assert restore_source(stored, on_host) == source
+
+
+DISPUTED = base(7, 1.5, disputed=True)
+AVOIDED = f"to avoid the disputed backup {DISPUTED.name}: `inv restore --revision=5`"
+BETWEEN = base(6, 1.7)
+
+
+def by_name(backup) -> tuple[str, str]:
+    label = "the members' data differed, so check it afterward"
+    return show(backup.taken), f"{label}: `inv restore {backup.name}`"
+
+
+@pytest.mark.parametrize(
+    ("stored", "on_host", "end", "step"),
+    [
+        ([OLDER], None, "revision 5", AVOIDED),
+        ([OLDER], base(7, 1.5), "revision 5", AVOIDED),  # the disputed one's original
+        ([OLDER], OLDER, "revision 5", AVOIDED),
+        ([OLDER], base(9, 1, cluster_id="c2"), "revision 5", AVOIDED),
+        ([OLDER], BETWEEN, *by_name(BETWEEN)),
+        ([], None, *by_name(DISPUTED)),
+        ([], NEWER, *by_name(NEWER)),
+        ([NEWER], None, show(NEWER.taken), "`inv restore latest`"),
+    ],
+)
+def test_restore_step_is_not_refused_for_a_dispute(stored, on_host, end, step) -> None:
+    source = restore_source([*stored, DISPUTED], on_host)
+    assert plan_repair(state(EMPTY, NEW, NEW, backup=source)).procedures == {
+        f"To repair the cluster (writes after {end} are lost):": [step]
+    }
+
+
+def test_dispute_does_not_hide_an_unreadable_backup() -> None:
+    damage = Damage({OLDER.name: "permission denied"})
+    store = replace(health([], [OLDER, DISPUTED], running=""), damage=damage)
+    situation = SimpleNamespace(store=store, store_error=None, views=HostResults({}))
+    source = verdict._restore_source(situation)
+    assert source.name == "latest" and "permission denied" in source.obstacle.message
 
 
 def test_unreadable_store_is_not_mistaken_for_an_empty_one() -> None:
