@@ -26,6 +26,7 @@ from etcdops.host_results import HostResults
 from etcdops.output.markup import TaskHint
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan.coverage import Damage
+from etcdops.recovery.plan.planner import MISSING_STORE_HINT
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE, HostSchedule
 from etcdops.remote.runs.time_args import show
 from etcdops.tasks.monitoring.expiry import CA_HINT
@@ -520,30 +521,34 @@ def test_document_states_whether_each_route_may_lose_writes(case, expected) -> N
     assert [route["may_lose_writes"] for route in routes] == expected
 
 
-OLDER, NEWER = base(5, 2), base(9, 1)
-ON_HOST = RestoreSource(NEWER.name, show(NEWER.taken))
+OLDER, NEWER = base(5, 2, size=500), base(9, 1, size=900)
+ON_HOST = RestoreSource(NEWER.name, show(NEWER.taken), size=900)
+IN_STORE = RestoreSource(end=show(NEWER.taken), size=900)
 # The backups in the store, the newest backup on a host, and the one to restore.
 SOURCES = {
     "no backup": ([], None, NO_BACKUP),
     "only on a host": ([], NEWER, ON_HOST),
     "newer on a host": ([OLDER], NEWER, ON_HOST),
-    "newer in the store": ([NEWER], OLDER, RestoreSource(end=show(NEWER.taken))),
+    "newer in the store": ([NEWER], OLDER, IN_STORE),
+    "several in the store": ([base(3, 3, size=300), OLDER, NEWER], None, IN_STORE),
     "different cluster on a host": (
         [OLDER],
         base(9, 1, cluster_id="c2"),
-        RestoreSource(end=show(OLDER.taken)),
+        RestoreSource(end=show(OLDER.taken), size=500),
     ),
 }
 
 
-def restore_source(stored, on_host) -> RestoreSource:
+def source_in(store, on_host=None) -> RestoreSource:
     schedule = HostSchedule(HOUR, HOUR, True, False, on_host, HOUR, "", ())
-    situation = SimpleNamespace(
-        store=health([], stored, running=""),
-        store_error=None,
-        views=HostResults({"etcd01": replace(EMPTY, probed={SCHEDULE: schedule})}),
-    )
+    host = replace(EMPTY, probed={SCHEDULE: schedule if on_host else None})
+    views = HostResults({"etcd01": host})
+    situation = SimpleNamespace(store=store, store_error=None, views=views)
     return verdict._restore_source(situation)
+
+
+def restore_source(stored, on_host) -> RestoreSource:
+    return source_in(health([], stored, running=""), on_host)
 
 
 @pytest.mark.parametrize(("stored", "on_host", "source"), SOURCES.values(), ids=SOURCES)
@@ -551,7 +556,7 @@ def test_restore_uses_the_newest_backup(stored, on_host, source) -> None:
     assert restore_source(stored, on_host) == source
 
 
-DISPUTED = base(7, 1.5, disputed=True)
+DISPUTED = base(7, 1.5, size=700, disputed=True)
 AVOIDED = f"to avoid the disputed backup {DISPUTED.name}: `inv restore --revision=5`"
 BETWEEN = base(6, 1.7)
 
@@ -581,12 +586,31 @@ def test_restore_step_is_not_refused_for_a_dispute(stored, on_host, end, step) -
     }
 
 
+@pytest.mark.parametrize("stored", [[OLDER, DISPUTED], [DISPUTED]])
+def test_space_for_a_restore_is_known_despite_a_dispute(stored) -> None:
+    assert restore_source(stored, None).size == 700
+
+
 def test_dispute_does_not_hide_an_unreadable_backup() -> None:
     damage = Damage({OLDER.name: "permission denied"})
     store = replace(health([], [OLDER, DISPUTED], running=""), damage=damage)
-    situation = SimpleNamespace(store=store, store_error=None, views=HostResults({}))
-    source = verdict._restore_source(situation)
+    source = source_in(store)
     assert source.name == "latest" and "permission denied" in source.obstacle.message
+    assert source.obstacle.hint == store.latest.hint
+
+
+def test_store_is_the_source_while_an_unchosen_cluster_runs() -> None:
+    store = health([], [NEWER], running="c2")
+    assert not store.timeline and source_in(store) == IN_STORE
+
+
+def test_missing_store_is_not_mistaken_for_an_empty_one() -> None:
+    store = health()
+    missing = replace(store.catalog.listing, is_missing=True)
+    store = replace(store, catalog=replace(store.catalog, listing=missing))
+    assert source_in(store, NEWER) == RestoreSource(
+        obstacle=Reason(f"{missing.where} does not exist", MISSING_STORE_HINT)
+    )
 
 
 def test_unreadable_store_is_not_mistaken_for_an_empty_one() -> None:
