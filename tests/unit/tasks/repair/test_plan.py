@@ -33,8 +33,8 @@ from etcdops.tasks.monitoring.expiry import CA_HINT
 from etcdops.tasks.repair.cluster_state import RENEWABLE, ClusterState, RestoreSource
 from etcdops.tasks.repair.plan import plan_repair
 from etcdops.tasks.repair.steps import reconnect
-from etcdops.tasks.status import verdict
 from etcdops.tasks.status.other_causes import ADOPT_HINT, with_causes
+from etcdops.tasks.status.restore_source import restore_source
 from tests.support.builders.cluster_state import (
     NAMES,
     address,
@@ -544,16 +544,16 @@ def source_in(store, on_host=None) -> RestoreSource:
     host = replace(EMPTY, probed={SCHEDULE: schedule if on_host else None})
     views = HostResults({"etcd01": host})
     situation = SimpleNamespace(store=store, store_error=None, views=views)
-    return verdict._restore_source(situation)
+    return restore_source(situation)
 
 
-def restore_source(stored, on_host) -> RestoreSource:
+def source_among(stored, on_host) -> RestoreSource:
     return source_in(health([], stored, running=""), on_host)
 
 
 @pytest.mark.parametrize(("stored", "on_host", "source"), SOURCES.values(), ids=SOURCES)
 def test_restore_uses_the_newest_backup(stored, on_host, source) -> None:
-    assert restore_source(stored, on_host) == source
+    assert source_among(stored, on_host) == source
 
 
 DISPUTED = base(7, 1.5, size=700, disputed=True)
@@ -580,7 +580,7 @@ def by_name(backup) -> tuple[str, str]:
     ],
 )
 def test_restore_step_is_not_refused_for_a_dispute(stored, on_host, end, step) -> None:
-    source = restore_source([*stored, DISPUTED], on_host)
+    source = source_among([*stored, DISPUTED], on_host)
     assert plan_repair(state(EMPTY, NEW, NEW, backup=source)).procedures == {
         f"To repair the cluster (writes after {end} are lost):": [step]
     }
@@ -588,7 +588,7 @@ def test_restore_step_is_not_refused_for_a_dispute(stored, on_host, end, step) -
 
 @pytest.mark.parametrize("stored", [[OLDER, DISPUTED], [DISPUTED]])
 def test_space_for_a_restore_is_known_despite_a_dispute(stored) -> None:
-    assert restore_source(stored, None).size == 700
+    assert source_among(stored, None).size == 700
 
 
 def test_dispute_does_not_hide_an_unreadable_backup() -> None:
@@ -615,7 +615,7 @@ def test_missing_store_is_not_mistaken_for_an_empty_one() -> None:
 
 def test_unreadable_store_is_not_mistaken_for_an_empty_one() -> None:
     error = OpsError("access denied", hint="log in")
-    source = verdict._restore_source(SimpleNamespace(store=health(), store_error=error))
+    source = restore_source(SimpleNamespace(store=health(), store_error=error))
     assert source.name == "latest"
     assert source.obstacle == Reason("repair the store: access denied", "log in")
 
