@@ -17,14 +17,14 @@ class RestoreSource:
     """What a restore would start from.
 
     Attributes:
-        name: The arguments for the restore task, or '' if there is no backup.
-        end: The time of the last write that it has, if known.
+        arguments: The arguments for the restore task; empty if there is no backup.
+        end: The time or revision of the last write that it has, if known.
         obstacle: What the operator must correct first, such as an unreadable store.
         size: The size of the newest backup in bytes, or 0 if there is none.
         label: What the operator should know about this choice.
     """
 
-    name: str = "latest"
+    arguments: tuple[str, ...] = ("latest",)
     end: str = ""
     obstacle: Reason | None = None
     size: int = 0

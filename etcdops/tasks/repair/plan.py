@@ -140,7 +140,8 @@ def _decisions(state: ClusterState) -> Iterator[Reason]:
 def _without_cluster(state: ClusterState) -> Iterator[Route]:
     """Yield the routes if no reachable host has ever been a member."""
     prepare = Scenario(state).prepare_hosts()
-    is_lost = state.backup.name and all(view.is_new for view in state.views.values())
+    are_new = all(view.is_new for view in state.views.values())
+    is_lost = state.backup.arguments and are_new
     if state.views.errors:  # those hosts may have data
         yield Route(prepare, is_complete=False)
         if is_lost:

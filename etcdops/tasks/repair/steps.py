@@ -249,8 +249,8 @@ def read_log(runtime: Runtime) -> str:
 def restore(backup: RestoreSource) -> Iterator[RepairStep]:
     if backup.obstacle:
         yield RepairStep(backup.obstacle.text)
-    if backup.name:
-        yield task("restore", *backup.name.split(), label=backup.label)
+    if backup.arguments:
+        yield task("restore", *backup.arguments, label=backup.label)
     else:
         label = "the store has no backup, so find a snapshot file"
         yield task("restore", "FILE", label=label)

@@ -36,11 +36,12 @@ def restore_source(situation: Situation) -> RestoreSource:
         )
     elif store.catalog.history.has_data:
         return RestoreSource(obstacle=Reason(latest.message, latest.hint))
-    return (
-        RestoreSource(on_host.name, show(on_host.taken), size=on_host.size)
-        if on_host
-        else RestoreSource("")
-    )
+    return _by_name(on_host) if on_host else RestoreSource(arguments=())
+
+
+def _by_name(backup: Manifest, label: str = "") -> RestoreSource:
+    taken = show(backup.taken)
+    return RestoreSource((backup.name,), taken, size=backup.size, label=label)
 
 
 def _is_after(backup: Manifest | None, id_: str, revision: int) -> bool:
@@ -62,7 +63,7 @@ def _source_despite_dispute(
         backup = on_host
     elif target:
         label = f"to avoid the disputed backup {disputed.name}"
+        flags = tuple(flags_of(target).split())
         end = f"revision {revision}"
-        return RestoreSource(flags_of(target), end, size=disputed.size, label=label)
-    label = "the members' data differed, so check it afterward"
-    return RestoreSource(backup.name, show(backup.taken), size=backup.size, label=label)
+        return RestoreSource(flags, end, size=disputed.size, label=label)
+    return _by_name(backup, "the members' data differed, so check it afterward")

@@ -73,7 +73,7 @@ ADOPTED = dict.fromkeys(NAMES, AdoptedUnit("my-etcd.service"))
 KUBEADM = dict.fromkeys(NAMES, KubeadmPods(manager="kubeadm"))
 DOCKER = dict.fromkeys(NAMES, Container(manager="Docker"))
 DELETED = [Reason("its WAL was deleted", host=name) for name in NAMES]
-NO_BACKUP = RestoreSource("")
+NO_BACKUP = RestoreSource(arguments=())
 
 LOSSLESS = "To repair the cluster (no writes are lost):"
 LOSSY = "To repair the cluster (the newest writes may be lost):"
@@ -337,7 +337,7 @@ PLANS = {
         {FROM_BACKUP: ["repair the store", "`inv restore latest`"]},
     ),
     "no data, but a backup on a host": (
-        state(EMPTY, NEW, NEW, backup=RestoreSource("prod-r9", "noon")),
+        state(EMPTY, NEW, NEW, backup=RestoreSource(("prod-r9",), "noon")),
         {
             "To repair the cluster (writes after noon are lost):": [
                 "`inv restore prod-r9`"
@@ -522,7 +522,7 @@ def test_document_states_whether_each_route_may_lose_writes(case, expected) -> N
 
 
 OLDER, NEWER = base(5, 2, size=500), base(9, 1, size=900)
-ON_HOST = RestoreSource(NEWER.name, show(NEWER.taken), size=900)
+ON_HOST = RestoreSource((NEWER.name,), show(NEWER.taken), size=900)
 IN_STORE = RestoreSource(end=show(NEWER.taken), size=900)
 # The backups in the store, the newest backup on a host, and the one to restore.
 SOURCES = {
@@ -539,9 +539,9 @@ SOURCES = {
 }
 
 
-def source_in(store, on_host=None) -> RestoreSource:
+def source_in(store, on_host=None, *, has_schedule=True) -> RestoreSource:
     schedule = HostSchedule(HOUR, HOUR, True, False, on_host, HOUR, "", ())
-    host = replace(EMPTY, probed={SCHEDULE: schedule if on_host else None})
+    host = replace(EMPTY, probed={SCHEDULE: schedule if has_schedule else None})
     views = HostResults({"etcd01": host})
     situation = SimpleNamespace(store=store, store_error=None, views=views)
     return restore_source(situation)
@@ -554,6 +554,11 @@ def source_among(stored, on_host) -> RestoreSource:
 @pytest.mark.parametrize(("stored", "on_host", "source"), SOURCES.values(), ids=SOURCES)
 def test_restore_uses_the_newest_backup(stored, on_host, source) -> None:
     assert source_among(stored, on_host) == source
+
+
+@pytest.mark.parametrize(("stored", "source"), [([], NO_BACKUP), ([NEWER], IN_STORE)])
+def test_restore_uses_the_store_without_a_schedule(stored, source) -> None:
+    assert source_in(health([], stored, running=""), has_schedule=False) == source
 
 
 DISPUTED = base(7, 1.5, size=700, disputed=True)
@@ -595,7 +600,8 @@ def test_dispute_does_not_hide_an_unreadable_backup() -> None:
     damage = Damage({OLDER.name: "permission denied"})
     store = replace(health([], [OLDER, DISPUTED], running=""), damage=damage)
     source = source_in(store)
-    assert source.name == "latest" and "permission denied" in source.obstacle.message
+    assert source.arguments == ("latest",)
+    assert "permission denied" in source.obstacle.message
     assert source.obstacle.hint == store.latest.hint
 
 
@@ -616,7 +622,7 @@ def test_missing_store_is_not_mistaken_for_an_empty_one() -> None:
 def test_unreadable_store_is_not_mistaken_for_an_empty_one() -> None:
     error = OpsError("access denied", hint="log in")
     source = restore_source(SimpleNamespace(store=health(), store_error=error))
-    assert source.name == "latest"
+    assert source.arguments == ("latest",)
     assert source.obstacle == Reason("repair the store: access denied", "log in")
 
 
