@@ -1,6 +1,7 @@
 """recover keeps every write that a damaged member still has on its disk."""
 
 import os
+import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -50,13 +51,18 @@ def truncate_database(member: Path) -> None:
     os.truncate(member / "snap/db", 12 << 10)
 
 
-def with_lagging_survivor(project: NewProject, **sections) -> Project:
+def with_lagging_survivor(
+    project: NewProject, has_backup: bool = True, **sections
+) -> Project:
     """Deploy a cluster in which etcd01 is lost, and only etcd02 has the LATE keys."""
     ours = project(ssh={"connect_timeout": 1}, **sections)
     hosts = ours.hosts
     ours.inv("deploy").ok()
     kept.fill(ours, "early")
-    ours.inv("backup").ok()
+    if has_backup:
+        # Backups come from a follower, and only another member's can confirm etcd03.
+        ours.inv("move-leader", "etcd03").ok()
+        ours.inv("backup").ok()
     ours.inv("stop", "etcd03").ok()
     for key, value in LATE.items():
         ours.etcdctl("etcd02", f"put {key} '{value}'")
@@ -107,19 +113,38 @@ def test_record_that_another_member_has_is_bridged(
     assert SALVAGE not in done.stderr.partition(LEFT_TO_DO)[2]
 
 
+@pytest.mark.parametrize("has_backup", [True, False])
 def test_unusable_data_is_named_before_the_prompt_and_at_the_end(
-    project: NewProject, hosts: Hosts, tmp_path: Path
+    project: NewProject, hosts: Hosts, tmp_path: Path, has_backup: bool
 ) -> None:
-    ours = with_lagging_survivor(project)
+    """Without a backup, the whole WAL is replayed, so the advice needs no base."""
+    ours = with_lagging_survivor(project, has_backup)
 
     def damage(member: Path) -> None:
         change_record(member)
         dead_folder.lose_meta_pages(member.parent)
 
+    def salvage(advice: str, copy: Path, name: str):
+        """Run the snapshot commands in ``advice``, and return the resulting keys."""
+        file = tmp_path / name
+        values = {"COPY": copy, "BASE": tmp_path / "base.db", "FILE": file}
+        for command in re.findall(r"inv (snapshot\.[^;\n]+)", advice):
+            words = re.sub(
+                "|".join(values), lambda m: str(values[m[0]]), command
+            ).split()
+            if words[0] == "snapshot.rebuild":
+                words.append(f"--etcd={hosts.archive(VERSION)}")
+            ours.inv(*words).ok()
+        return dead_folder.keys_in(file)[1]
+
     crash_with(hosts, "etcd02", damage)
     ours.inv("recover").failed(3, "etcd02: ", SALVAGE)
-    ours.inv("recover", "--yes").failed(3, "--accept-loss", "--base=")
+    refused = ours.inv("recover", "--yes").failed(3, "--accept-loss")
     assert "newer-writes" in ours.refusal_kinds()
+    advice = refused.stderr.partition(phrase("to keep them"))[2]
+    assert ("--base=" in advice) == has_backup
+    assert b"/late/5" in salvage(advice, member_dir(hosts, "etcd02"), "refused.db")
+
     done = ours.inv("recover", "--yes", "--accept-loss").ok()
     print(done.stderr)
     (aside,) = hosts.sh("etcd02", f"ls -d {paths.STATE_DIR}/aside-*").split()
@@ -132,11 +157,7 @@ def test_unusable_data_is_named_before_the_prompt_and_at_the_end(
     assert "/late/5" not in kept.keys(ours, "etcd02")
 
     copy = member_dir(hosts, "etcd02", f"{aside}/default.etcd")
-    command = line[line.index("snapshot.rebuild") :].replace("COPY", str(copy))
-    salvaged = tmp_path / "salvaged.db"
-    etcd = f"--etcd={hosts.archive(VERSION)}"
-    ours.inv(*command.replace("FILE", str(salvaged)).split(), etcd).ok()
-    assert b"/late/5" in dead_folder.keys_in(salvaged)[1]
+    assert b"/late/5" in salvage(line, copy, "recovered.db")
 
 
 @pytest.mark.parametrize("task", ["recover", "restore --from-member=etcd02"])
