@@ -1,6 +1,5 @@
 """Every restore and recovery brings back the right data, or stops and says how."""
 
-import shlex
 import shutil
 from pathlib import Path
 
@@ -17,6 +16,7 @@ from tests.support.cluster.crashes import (
     truncate_database,
 )
 from tests.support.cluster.restarts import leader
+from tests.support.cluster.salvage import salvaged_keys
 from tests.support.cluster.wrong_value import RIGHT, WRONG, change_byte
 from tests.support.hosts import NAMES, Hosts, Project, members
 from tests.support.local_etcd import damaged_files, dead_folder
@@ -221,18 +221,8 @@ def test_recover_stops_rather_than_lose_old_keys_or_readable_writes(
     assert "without member/snap/db" in said
     (tmp_path / "copy/member/snap/db").unlink()
     crash_with(hosts, "etcd02", lambda _: None)
-    words = {
-        "COPY": str(tmp_path / "copy"),
-        "BASE": str(tmp_path / "base.db"),
-        "FILE": str(tmp_path / "rebuilt.db"),
-    }
-    archive = f"--etcd={hosts.archive(ours.config['cluster']['version'])}"
-    for task, flags in (("snapshot.verify", []), ("snapshot.rebuild", [archive])):
-        command = shlex.join(hinted(said, task))
-        for placeholder, value in words.items():
-            command = command.replace(placeholder, value)
-        ours.inv(*shlex.split(command), *flags).ok()
-    salvaged = dead_folder.keys_in(Path(words["FILE"]))[1]
+    assert "--base=" in said
+    salvaged = salvaged_keys(ours, said, tmp_path / "copy", tmp_path / "rebuilt.db")
     assert {key.encode() for key in (*survivor_keys, "/late/2")} <= salvaged.keys()
 
     follow(ours, said, "recover --yes --accept-loss")

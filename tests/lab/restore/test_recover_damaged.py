@@ -1,7 +1,6 @@
 """recover keeps every write that a damaged member still has on its disk."""
 
 import os
-import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -19,6 +18,7 @@ from tests.support.cluster.crashes import (
     member_dir,
 )
 from tests.support.cluster.repair import Outage
+from tests.support.cluster.salvage import salvaged_keys
 from tests.support.hosts import OLD, VERSION, Hosts, Project, members
 from tests.support.local_etcd import damaged_files, dead_folder
 from tests.support.local_etcd.dead_folder import overwrite, replace_in
@@ -124,26 +124,14 @@ def test_unusable_data_is_named_before_the_prompt_and_at_the_end(
         change_record(member)
         dead_folder.lose_meta_pages(member.parent)
 
-    def salvage(advice: str, copy: Path, name: str):
-        """Run the snapshot commands in ``advice``, and return the resulting keys."""
-        file = tmp_path / name
-        values = {"COPY": copy, "BASE": tmp_path / "base.db", "FILE": file}
-        for command in re.findall(r"inv (snapshot\.[^;\n]+)", advice):
-            words = re.sub(
-                "|".join(values), lambda m: str(values[m[0]]), command
-            ).split()
-            if words[0] == "snapshot.rebuild":
-                words.append(f"--etcd={hosts.archive(VERSION)}")
-            ours.inv(*words).ok()
-        return dead_folder.keys_in(file)[1]
-
     crash_with(hosts, "etcd02", damage)
     ours.inv("recover").failed(3, "etcd02: ", SALVAGE)
     refused = ours.inv("recover", "--yes").failed(3, "--accept-loss")
     assert "newer-writes" in ours.refusal_kinds()
     advice = refused.stderr.partition(phrase("to keep them"))[2]
     assert ("--base=" in advice) == has_backup
-    assert b"/late/5" in salvage(advice, member_dir(hosts, "etcd02"), "refused.db")
+    copy = member_dir(hosts, "etcd02")
+    assert b"/late/5" in salvaged_keys(ours, advice, copy, tmp_path / "refused.db")
 
     done = ours.inv("recover", "--yes", "--accept-loss").ok()
     print(done.stderr)
@@ -157,7 +145,7 @@ def test_unusable_data_is_named_before_the_prompt_and_at_the_end(
     assert "/late/5" not in kept.keys(ours, "etcd02")
 
     copy = member_dir(hosts, "etcd02", f"{aside}/default.etcd")
-    assert b"/late/5" in salvage(line, copy, "recovered.db")
+    assert b"/late/5" in salvaged_keys(ours, line, copy, tmp_path / "recovered.db")
 
 
 @pytest.mark.parametrize("task", ["recover", "restore --from-member=etcd02"])
